@@ -5,7 +5,7 @@ import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
 import type { ConfigManager } from './apply/config-manager.ts'
 import { listOtherBalancers } from '../cluster/tags/index.ts'
 import type { Components } from './component.ts'
-import { type HostServices, computeBudgetWaitMs } from './services/services.ts'
+import { type HostServices, computeDisruptionBudgetWaitMs } from './services/services.ts'
 
 interface AgentParts {
   readonly node: string
@@ -187,7 +187,7 @@ export class Agent {
     const { signal } = this.#forceStop
     const sinceMs = clock.nowMs()
     if (leave) this.#parts.conditions.announceStop()
-    await this.#withGracePeriod(leave ? computeBudgetWaitMs(drainMsMax) : 0, graceOver =>
+    await this.#withGracePeriod(leave ? computeDisruptionBudgetWaitMs(drainMsMax) : 0, graceOver =>
       components.prepareToLeave(graceOver),
     )
     const beforeDatabases = () => {

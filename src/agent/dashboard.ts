@@ -7,7 +7,7 @@ import {
   ApiListenError,
   type AuditRecord,
   type Handlers,
-  isProgramRole,
+  isMachineClientRole,
   type NewKey,
   NotFoundError,
   RefusedError,
@@ -101,7 +101,7 @@ export class Dashboard {
   async listenForHaproxy(): Promise<void> {
     const { dashboard, run_dir } = this.#config
     if (dashboard.host === undefined) return
-    const path = (await import('../balancer/haproxy/index.ts')).dashboardPath({ runDir: run_dir })
+    const path = (await import('../balancer/haproxy/index.ts')).dashboardSocketPath({ runDir: run_dir })
     try {
       await this.#api.listenForProxy(path, dashboard.host)
       this.#proxySocket = path
@@ -175,7 +175,7 @@ export class Dashboard {
       problems.push(
         `HAProxy does not serve ${dashboard.host}. If you use a custom template, add the two dashboard placeholders shown in docs/guides/dashboard.md.`,
       )
-    const address = isProgramRole(role)
+    const address = isMachineClientRole(role)
       ? (api.listen ?? dashboardAddress)
       : (dashboardAddress ?? api.listen)
     if (address !== undefined || origin !== undefined) return { address, origin, problems }

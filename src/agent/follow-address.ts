@@ -24,7 +24,7 @@ export function restartOnAddressChange(
     alerts = []
     const present = ips.find(own => !isVirtualIp(own, readConfig))
     if (present === undefined) return
-    const place = findPinningSetting(ip, readConfig)
+    const place = findSettingThatPinsIp(ip, readConfig)
     if (place !== undefined) return void alerts.push({ code: 'address-gone', place, ip, present })
     log.info({ from: ip, to: present }, "this host's address changed; restarting the agent")
     restart()
@@ -41,7 +41,7 @@ function isVirtualIp(ip: string, readConfig: () => AgentConfig): boolean {
   try {
     return readConfig().balancer?.address.includes(ip) === true
   } catch {
-    return false // `findPinningSetting` reports the invalid configuration, which prevents a restart
+    return false // `findSettingThatPinsIp` reports the invalid configuration, which prevents a restart
   }
 }
 
@@ -49,7 +49,7 @@ function isVirtualIp(ip: string, readConfig: () => AgentConfig): boolean {
  * Returns the name of the setting that pins the agent to `ip`, or undefined if a restarted agent could
  * use another address.
  */
-function findPinningSetting(ip: string, readConfig: () => AgentConfig): string | undefined {
+function findSettingThatPinsIp(ip: string, readConfig: () => AgentConfig): string | undefined {
   try {
     const { advertise, bind } = readConfig().cluster
     if (advertise?.ip === ip) return 'cluster.advertise'

@@ -8,7 +8,7 @@ import { startReleaseActivation, openApplications } from './components/applicati
 import { startBackups } from './components/backups.ts'
 import {
   runBalancerPreflight,
-  renewCertificates,
+  startRenewingCertificates,
   shareStickTables,
   startBalancer,
 } from './components/balancer.ts'
@@ -40,18 +40,18 @@ import {
 } from './components/labels.ts'
 import { createAgent } from './components/lifecycle.ts'
 import { setUpMaintenanceMode } from './components/maintenance.ts'
-import { expelAbsentMembers } from './components/new-key.ts'
+import { removeAbsentMembers } from './components/new-key.ts'
 import { startOrchestration } from './components/orchestrators.ts'
 import { createOverrides, addScaleCommands } from './components/overrides.ts'
 import { startProviders } from './components/providers.ts'
 import { registerServices } from './components/register.ts'
-import { announceAllowedServers, reportLostHosts, scheduleReplicas } from './components/scheduler.ts'
+import { announceAllowedServers, reportDownReplicas, scheduleReplicas } from './components/scheduler.ts'
 import { startCron } from './components/cron.ts'
 import { startAutoscaling } from './components/scaling.ts'
 import {
-  stopWithMainService,
+  stopAgentWhenMainServiceExits,
   enforceMemoryLimits,
-  manageDeploys,
+  startDeployApi,
   manageDrains,
   manageServices,
   replaceOutdatedServices,
@@ -102,7 +102,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   await startTraefikProvider(node, balancing)
   announceServices(node)
   announceContainers(node, containers)
-  reportLostHosts(node, balancing)
+  reportDownReplicas(node, balancing)
   announceAllowedServers(node, balancing)
   const scheduler = await scheduleReplicas(node, overrides, applications)
   const handlers = startEventHandlers(node)
@@ -123,7 +123,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   addVirtualIpCommands(node, addresses)
   const backups = startBackups(node, applications)
   startReleaseActivation(node, applications, { configuring, balancing, firewall, backups })
-  const deploys = await manageDeploys(node, applications, configuring)
+  const deploys = await startDeployApi(node, applications, configuring)
   const schedules = await startCron(node, applications)
   const scaling = startAutoscaling(node, { balancing, configuring, overrides, deploys })
   await startOrchestration(node, { balancing, scaling, overrides, providers })
@@ -149,16 +149,16 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   // Background tasks.
   await shipping.start(node, agent, balancing)
   joinCluster(node, agent, balancing)
-  expelAbsentMembers(node, { balancing, docker, firewall })
+  removeAbsentMembers(node, { balancing, docker, firewall })
   replaceOutdatedServices(node, services)
   enforceMemoryLimits(node)
   compactHeapInLargeCluster(node.serf, node.scope)
-  renewCertificates(node, balancer)
+  startRenewingCertificates(node, balancer)
   watchConfiguration(node, configuring)
 
   // Startup succeeded, so the final record must no longer report a failed startup.
   eventLogWriter.setFinalEvent('stopped')
   agent.takeOwnership(scope.move())
-  stopWithMainService(node, agent)
+  stopAgentWhenMainServiceExits(node, agent)
   return agent
 }

@@ -42,7 +42,7 @@ export {
   DOWNLOADS_CACHE,
   intersectRanges,
   MISE,
-  chooseNearestReleaseLine,
+  chooseNearestVersionSeries,
   toRuntimePackageName,
   type Runtime,
   parseRuntimePackageName,
@@ -52,7 +52,7 @@ export { createDownloadCommands } from './release/downloads.ts'
 export {
   recreateApplication,
   restrictOriginToHost,
-  createOrigin,
+  createReleaseOrigin,
   saltedHash,
 } from './release/origin.ts'
 export {
@@ -67,10 +67,10 @@ export {
   type PlacedHost,
   buildHostRelease,
   BALANCER_SECTIONS,
-  chooseSecretsPart,
-  chooseSettingsPart,
+  chooseReleasePartForSecrets,
+  choosePartForMountedFiles,
 } from './release/release.ts'
 export { type UnsetVariable, withSecrets } from './release/secrets.ts'
 export { listUnservedDirectories, HASHED_ASSET_PATTERN } from './release/servers.ts'
-export { chooseProcessPart, listSitePaths } from './release/sites.ts'
+export { chooseReleasePartForProcesses, listSitePaths } from './release/sites.ts'
 export { findCurrentVolumes, withCurrentVolumes } from './release/current-volumes.ts'

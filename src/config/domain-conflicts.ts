@@ -49,7 +49,7 @@ export function findDomainConflicts(
   })
 }
 
-const getCachedClaims = memoize(({ balancer }: Claimant) => listClaims(balancer))
+const getCachedClaims = memoize(({ balancer }: Claimant) => listClaimedDomains(balancer))
 
 function capturesDomain(claim: Claim, other: Claim): boolean {
   // Two default pools (both for `*`) aren't reported here, because the validation of the `balancer`
@@ -64,7 +64,7 @@ function capturesDomain(claim: Claim, other: Claim): boolean {
   return isWildcard ? other.name.endsWith(claim.name.slice(1)) : claim.name === other.name
 }
 
-function listClaims(balancer: unknown): Claim[] {
+function listClaimedDomains(balancer: unknown): Claim[] {
   const poolClaims = entriesAt(balancer, 'pools').flatMap(([pool, settings]) =>
     ['domains', 'redirect_from'].flatMap(key =>
       listAt(settings, key)
@@ -79,10 +79,10 @@ function listClaims(balancer: unknown): Claim[] {
   const frontendClaims = entriesAt(balancer, 'frontends').flatMap(([frontend, settings]): Claim[] => {
     const at = `balancer.frontends.${frontend}`
     const routes = listAt(settings, 'routes').flatMap(route => {
-      const names = listDomainsAt(route, 'host')
+      const names = listDomainsUnderKey(route, 'host')
       return names.length === 0 ? ['*'] : names
     })
-    const certified = listAt(settings, 'tls').flatMap(tls => listDomainsAt(tls, 'hosts'))
+    const certified = listAt(settings, 'tls').flatMap(tls => listDomainsUnderKey(tls, 'hosts'))
     return [
       ...routes.map(name => ({ name, setting: `${at}.routes`, isRoute: true, frontend })),
       ...certified.map(name => ({ name, setting: `${at}.tls.hosts` })),
@@ -100,6 +100,6 @@ function listAt(value: unknown, key: string): unknown[] {
   return isRecord(value) ? [value[key] ?? []].flat() : []
 }
 
-function listDomainsAt(value: unknown, key: string): string[] {
+function listDomainsUnderKey(value: unknown, key: string): string[] {
   return listAt(value, key).map(name => hostOf(String(name)))
 }

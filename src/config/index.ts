@@ -17,7 +17,12 @@ export {
   reloadWithReleaseSets,
 } from './load.ts'
 export { assertNoProblems, ConfigError, type ConfigProblem } from './problems.ts'
-export { type NamedPath, listSettingPaths, listSettingPrograms, resolvePaths } from './schema-walk.ts'
+export {
+  type NamedPath,
+  listSettingPaths,
+  listProgramsInSettings,
+  resolvePaths,
+} from './schema-walk.ts'
 export { facilityNumber } from './schema.ts'
 export { SETTINGS } from './settings.ts'
 export { flattenSettings, listSettingChanges } from './changes.ts'

@@ -11,7 +11,7 @@ import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
 import { type ReleaseSets, readReleaseSets } from './release-sets.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
-import { checkRootPaths } from './root-paths.ts'
+import { checkPathsUsedByRoot } from './root-paths.ts'
 import { FileSchema } from './schema.ts'
 import { resolvePath, resolvePaths } from './schema-walk.ts'
 import {
@@ -147,7 +147,7 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
     (texts[path] = host.readEnvFile(path, user))
   const checked = settings as NonNullable<typeof settings>
   const config = completeSettings(checked, { ...host, readEnvFile }, report)
-  checkRootPaths(config, files, host, report)
+  checkPathsUsedByRoot(config, files, host, report)
   assertNoProblems(problems)
   const userSettings = withoutDefaults(settings, merged.value) as object
   const whereIs = (path: string) => merged.place(path.split('.'))?.where
@@ -344,7 +344,7 @@ function readFileSource(
 function buildFlagSource(flags: Readonly<Record<string, readonly string[]>>): SettingsSource {
   const settings = SETTINGS.filter(({ flag }) => flag !== '' && Object.hasOwn(flags, flag))
   const textsOf = ({ flag }: Setting) => flags[flag] ?? []
-  const source = buildTextSource(settings, textsOf, ({ flag }) => `-${flag}`)
+  const source = buildSourceFromStrings(settings, textsOf, ({ flag }) => `-${flag}`)
   const hasRole = settings.some(({ flag }) => flag === 'role')
   return hasRole ? { ...source, warnings: ['-role is deprecated; use -tag role=… instead'] } : source
 }
@@ -394,21 +394,24 @@ function buildEnvironmentSource(env: Variables): SettingsSource {
     return [`the environment variable ${name} is not a setting; did you mean ${similar}?`]
   })
   const textsOf = (setting: Setting) =>
-    splitVariable(setting, env[toEnvVariableName(setting.path)] ?? '')
-  return { ...buildTextSource(settings, textsOf, ({ path }) => toEnvVariableName(path)), warnings }
+    splitEnvValueIntoItems(setting, env[toEnvVariableName(setting.path)] ?? '')
+  return {
+    ...buildSourceFromStrings(settings, textsOf, ({ path }) => toEnvVariableName(path)),
+    warnings,
+  }
 }
 
 /**
  * Splits an environment variable's value into list items at commas. Event handlers are split at
  * newlines instead, because they can contain commas.
  */
-function splitVariable({ kind, path }: Setting, text: string): string[] {
+function splitEnvValueIntoItems({ kind, path }: Setting, text: string): string[] {
   if (kind !== 'list' && kind !== 'tags') return [text]
   const parts = text.split(path === 'event_handlers' ? '\n' : ',')
   return parts.map(part => part.trim()).filter(part => part !== '')
 }
 
-function buildTextSource(
+function buildSourceFromStrings(
   settings: readonly Setting[],
   textsOf: (setting: Setting) => readonly string[],
   nameOf: (setting: Setting) => string,

@@ -16,7 +16,7 @@ import { applicationPaths } from '../replicas/applications/schema.ts'
 import { findDomainConflicts } from './domain-conflicts.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
-import { isJoinedList } from './source.ts'
+import { isConcatenatedListSetting } from './source.ts'
 import { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
 
 export type ReleaseSets = Readonly<Record<string, ReleaseSet>>
@@ -197,5 +197,7 @@ function hasPath(value: unknown, [key, ...rest]: Path): boolean {
 function findConflictingPaths(a: unknown, b: unknown, path: Path): Path[] {
   if (isRecord(a) && isRecord(b))
     return Object.keys(b).flatMap(key => findConflictingPaths(a[key], b[key], [...path, key]))
-  return a === undefined || isJoinedList(path.join('.')) || isDeepStrictEqual(a, b) ? [] : [path]
+  return a === undefined || isConcatenatedListSetting(path.join('.')) || isDeepStrictEqual(a, b)
+    ? []
+    : [path]
 }

@@ -33,7 +33,7 @@ const ADVICE_SET_USER =
  * modify.
  * @param files The paths of the configuration files.
  */
-export function checkRootPaths(
+export function checkPathsUsedByRoot(
   config: CompleteSettings,
   files: readonly string[],
   host: HostAccess,

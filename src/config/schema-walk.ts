@@ -112,7 +112,7 @@ export function listSettingPaths(settings: unknown, schema: z.ZodType): NamedPat
  * Lists each setting that contains a command, together with the program that the command runs (its
  * first word).
  */
-export function listSettingPrograms(
+export function listProgramsInSettings(
   settings: unknown,
   schema: z.ZodType,
 ): { setting: string; program: string }[] {

@@ -1,12 +1,12 @@
 import { isDeepStrictEqual } from 'node:util'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAtPath, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
-import { parseText, type Path, type SettingsSource } from './text-file.ts'
+import { parseYamlOrJson, type Path, type SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
 /** Parses the text of a `muster.yaml`. Never throws, because errors are returned in `problems`. */
 export function parseYamlSource(name: string, text: string): SettingsSource {
-  const file = parseText(name, text)
+  const file = parseYamlOrJson(name, text)
   const problems = [...file.problems]
   if (text.trim() === '')
     // An empty file is an error because it may have been truncated by a full disk.
@@ -20,7 +20,7 @@ export function parseYamlSource(name: string, text: string): SettingsSource {
 
 /** Parses a Serf configuration file. As in Serf, keys are case-insensitive. */
 export function parseSerfSource(name: string, text: string): SettingsSource {
-  const file = parseText(name, extractFirstJsonValue(text))
+  const file = parseYamlOrJson(name, extractFirstJsonValue(text))
   const problems = [...file.problems]
   const warnings: string[] = []
   const settings: Record<string, unknown> = {}
@@ -62,7 +62,7 @@ export function parseSerfSource(name: string, text: string): SettingsSource {
 const JOINED_LIST =
   /^(cluster\.(retry_)?join|event_handlers|balancer\.frontends\.[^.]+\.(routes|tls\.(hosts|certificates)))$/
 
-export function isJoinedList(path: string): boolean {
+export function isConcatenatedListSetting(path: string): boolean {
   return JOINED_LIST.test(path)
 }
 

@@ -50,7 +50,7 @@ const DEPTH_MAX = 64
 const ALIASES_MAX = 100
 
 /** Parses YAML or JSON. Never throws, because errors are returned in `problems`. */
-export function parseText(name: string, text: string): SettingsSource {
+export function parseYamlOrJson(name: string, text: string): SettingsSource {
   if (text.length > FILE_CHARS_MAX)
     return invalidSource(name, `is larger than ${FILE_CHARS_MAX} characters`)
   try {

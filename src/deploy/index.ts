@@ -31,4 +31,4 @@ export {
 export { stepText } from './plan/step-text.ts'
 export { type Goal, type Plan, type Step, withoutInput } from './plan/steps.ts'
 export { findDataWithoutBackup } from './plan/files-outside-volumes.ts'
-export { manualDirectory, readServerFiles } from './protocol/drivers/own-files.ts'
+export { manualDirectory, readWebServerFiles } from './protocol/drivers/own-files.ts'

@@ -67,14 +67,14 @@ export interface Act {
  * @param firstSequence the sequence number of the act's first request
  */
 export function newAct(name: string, firstSequence: number): Act {
-  const counts = Object.fromEntries(KINDS.map(kind => [kind, newCounts()])) as Record<
+  const counts = Object.fromEntries(KINDS.map(kind => [kind, emptyKindTotals()])) as Record<
     RequestKind,
     KindTotals
   >
   return { name, firstSequence, counts }
 }
 
-function newCounts(): KindTotals {
+function emptyKindTotals(): KindTotals {
   return { histogram: new Histogram(), sent: 0, good: 0, lost: 0, unknown: 0, doubled: 0, atKills: 0 }
 }
 
@@ -87,7 +87,7 @@ export function addCounts(total: KindTotals, counts: KindTotals): void {
 
 /** Returns the statistics of an act, both in total and for each kind of request that was sent. */
 export function computeActStats({ name, counts }: Act): ActStats {
-  const sum = newCounts()
+  const sum = emptyKindTotals()
   for (const kind of KINDS) addCounts(sum, counts[kind])
   const sentKinds = KINDS.filter(kind => counts[kind].sent > 0)
   return {

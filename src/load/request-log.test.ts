@@ -50,7 +50,9 @@ test('a POST that ran twice counts as doubled, and one that got a response but n
   log.recordOutcome(log.recordSent('post', 0), good, 1)
   log.beginAct('kill web-2')
   for (let i = 0; i < 2; i++) log.recordOutcome(log.recordSent('post', 0), good, 1)
-  expect(log.reconcile(['r-0', 'r-1', 'r-1', 'other-2', 'r-99', 'r--1', 'r-0.5', ''])).toEqual({
+  expect(
+    log.reconcileWithLedgers(['r-0', 'r-1', 'r-1', 'other-2', 'r-99', 'r--1', 'r-0.5', '']),
+  ).toEqual({
     doubled: ['r-1'],
     unexecuted: ['r-2'],
   })

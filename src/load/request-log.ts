@@ -69,7 +69,7 @@ export interface LoadStats extends ActStats {
   readonly slowOwn: number
   /**
    * The number of POSTs that got a good response but appear in no ledger. They count as lost. Only
-   * known after `reconcile`.
+   * known after `reconcileWithLedgers`.
    */
   readonly unexecuted: number
 }
@@ -242,7 +242,7 @@ export class RequestLog {
     const request = this.#inFlight.get(sequence)
     if (request === undefined) return
     this.#inFlight.delete(sequence)
-    if (outcome.kind === 'bad' && outcome.isUnsent === true) return this.#recordUnsent(request)
+    if (outcome.kind === 'bad' && outcome.isUnsent === true) return this.#recordUnsentRequest(request)
     const { kind, sentAtMs, act, killed } = request
     const tookMs = nowMs - sentAtMs
     act.counts[kind].histogram.record(tookMs)
@@ -250,7 +250,8 @@ export class RequestLog {
       this.#slow++
       if (stalledMs >= tookMs / 2) this.#slowOwn++
     }
-    if (outcome.kind === 'good') return this.#recordGood(sequence, request, outcome.server, nowMs)
+    if (outcome.kind === 'good')
+      return this.#recordGoodResponse(sequence, request, outcome.server, nowMs)
     const countedAs = killed.length > 0 && outcome.mayHaveRun ? 'unknown' : 'lost'
     act.counts[kind][countedAs]++
     const listed = this.#failures[countedAs]
@@ -287,8 +288,8 @@ export class RequestLog {
    * @param isComplete false if a ledger is missing, in which case a POST that appears in no ledger may
    *   still have been executed
    */
-  reconcile(executed: Iterable<string>, isComplete = true): Reconciliation {
-    const executions = this.#countExecutions(executed)
+  reconcileWithLedgers(executedIds: Iterable<string>, isComplete = true): Reconciliation {
+    const executions = this.#countExecutions(executedIds)
     const doubled: string[] = []
     const unexecuted: string[] = []
     for (let sequence = 0; sequence < this.#nextSequence; sequence++) {
@@ -322,7 +323,7 @@ export class RequestLog {
   }
 
   stats(nowMs: number): LoadStats {
-    this.#updateSecond(nowMs)
+    this.#startNewSecondIfDue(nowMs)
     const total = newAct('total', 0)
     for (const act of this.#acts)
       for (const kind of KINDS) addCounts(total.counts[kind], act.counts[kind])
@@ -341,17 +342,22 @@ export class RequestLog {
     }
   }
 
-  #recordUnsent({ act, kind, killed }: InFlight): void {
+  #recordUnsentRequest({ act, kind, killed }: InFlight): void {
     this.#unsent++
     act.counts[kind].sent--
     if (killed.length > 0) act.counts[kind].atKills--
   }
 
-  #recordGood(sequence: number, request: InFlight, server: string | undefined, nowMs: number): void {
+  #recordGoodResponse(
+    sequence: number,
+    request: InFlight,
+    server: string | undefined,
+    nowMs: number,
+  ): void {
     const counts = request.act.counts[request.kind]
     counts.good++
     if (wasAnsweredElsewhere(request, server)) counts.atKills--
-    this.#updateSecond(nowMs)
+    this.#startNewSecondIfDue(nowMs)
     this.#thisSecond.good++
     if (isPost(request.kind)) this.#markGoodPost(sequence, request.kind)
     if (server === undefined) return
@@ -389,7 +395,7 @@ export class RequestLog {
     return this.#acts.findLast(act => act.firstSequence <= sequence) as Act
   }
 
-  #updateSecond(nowMs: number): void {
+  #startNewSecondIfDue(nowMs: number): void {
     const index = Math.floor(nowMs / 1000)
     if (index === this.#thisSecond.index) return
     const isNext = index === this.#thisSecond.index + 1

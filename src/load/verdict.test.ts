@@ -32,7 +32,7 @@ test('a run fails if it has no responses or a doubled request, but not because o
   log.recordKillStart()
   log.recordOutcome(post, { kind: 'bad', error: 'ECONNRESET', mayHaveRun: true }, 2)
   expect(listFailureReasons(log.stats(2))).toEqual([])
-  log.reconcile(['r-1', 'r-1'])
+  log.reconcileWithLedgers(['r-1', 'r-1'])
   expect(listFailureReasons(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 
@@ -40,7 +40,7 @@ test('if no successful POST appears in the ledger, the result suggests checking 
   const log = new RequestLog('r')
   for (let i = 0; i < 2; i++)
     log.recordOutcome(log.recordSent('post', 0), { kind: 'good', server: undefined }, 1)
-  log.reconcile([])
+  log.reconcileWithLedgers([])
   expect(listFailureReasons(log.stats(2))).toEqual([
     '2 requests were lost, 2 of them POSTs that got a good response but are not in any ledger; check that --ledger names the ledger that these servers write',
   ])
@@ -50,7 +50,7 @@ test('if a ledger is missing, POSTs that appear in no ledger do not count as los
   const log = new RequestLog('r')
   for (let i = 0; i < 2; i++)
     log.recordOutcome(log.recordSent('post', 0), { kind: 'good', server: undefined }, 1)
-  expect(log.reconcile(['r-0', 'r-0'], false)).toEqual({ doubled: ['r-0'], unexecuted: [] })
+  expect(log.reconcileWithLedgers(['r-0', 'r-0'], false)).toEqual({ doubled: ['r-0'], unexecuted: [] })
   expect(listFailureReasons(log.stats(2))).toEqual(['1 request ran more than once'])
 })
 

@@ -24,7 +24,7 @@ export function listFailureReasons(stats: LoadStats): string[] {
     objections.push('no request was answered, so nothing was proved')
   if (lost > 0)
     objections.push(
-      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${besides}${unexecutedText(stats)}`,
+      `${lost} ${lost === 1 ? 'request was' : 'requests were'} lost${besides}${unexecutedPostsText(stats)}`,
     )
   if (doubled > 0)
     objections.push(`${doubled} ${doubled === 1 ? 'request' : 'requests'} ran more than once`)
@@ -39,7 +39,7 @@ export function listFailureReasons(stats: LoadStats): string[] {
  * Returns the part of the message that explains POSTs that are missing from the ledgers. If all POSTs
  * are missing, it adds a hint that the wrong ledger was probably given.
  */
-function unexecutedText({ unexecuted, kinds }: LoadStats): string {
+function unexecutedPostsText({ unexecuted, kinds }: LoadStats): string {
   if (unexecuted === 0) return ''
   const hint =
     kinds.post?.good === 0 ? '; check that --ledger names the ledger that these servers write' : ''

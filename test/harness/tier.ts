@@ -434,7 +434,7 @@ export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): LoadGenera
  */
 export async function verdictOn(tier: Tier, load: LoadGenerator): Promise<LoadStats> {
   await load.stop()
-  load.reconcile(tier.executed())
+  load.reconcileWithLedgers(tier.executed())
   const verdict = load.stats()
   const failures = verdict.failures.filter(({ countedAs }) => countedAs === 'lost')
   if (failures.length > 0) console.error('lost:', failures.slice(0, 5), '…', failures.at(-1))

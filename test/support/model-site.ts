@@ -30,7 +30,7 @@ import {
   changesDatabaseRelease,
   computeEarlierDeploys,
 } from '../../src/replicas/applications/application.ts'
-import { resolveReleases } from '../../src/replicas/applications/release-set.ts'
+import { readOldAndNextReleases } from '../../src/replicas/applications/release-set.ts'
 import type { Snapshot } from '../../src/replicas/backups/schema.ts'
 import { NO_VOLUMES, addDeployToVolumeTable } from '../../src/replicas/applications/volume-usage.ts'
 import { toFullName } from '../../src/cluster/tags/tags.ts'
@@ -165,7 +165,10 @@ export class ModelHost {
     const { complete, stored, databases } = this.application(name)
     return (
       complete[0] &&
-      resolveReleases({ complete: complete[0].release, databases }, id => stored.get(id) as Release).old
+      readOldAndNextReleases(
+        { complete: complete[0].release, databases },
+        id => stored.get(id) as Release,
+      ).old
     )
   }
 }

@@ -1,6 +1,9 @@
 import { loadTemplate } from '../../src/balancer/haproxy/load-template.ts'
 import { newServer, type WantedServer } from '../../src/balancer/pool/index.ts'
-import { assertRunDir, type BalancerConfig } from '../../src/balancer/haproxy/config/config.ts'
+import {
+  assertRunDirUsableForSockets,
+  type BalancerConfig,
+} from '../../src/balancer/haproxy/config/config.ts'
 import { ServerLayout } from '../../src/balancer/haproxy/plan/layout.ts'
 
 /** HAProxy needs these files to check a previewed one. */
@@ -18,7 +21,7 @@ export async function preview(
   config: BalancerConfig,
   wanted: readonly WantedServer[],
 ): Promise<string> {
-  assertRunDir(config)
+  assertRunDirUsableForSockets(config)
   const decision = { targetState: 'ready', reason: { code: 'new' } } as const
   const servers = wanted.map(server => ({ ...newServer(server, 0), decision }))
   const layout = new ServerLayout(config, await loadTemplate(config), DESCRIPTORS)

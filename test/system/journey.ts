@@ -221,7 +221,7 @@ async function visit(
   const lastLine = crypto.randomUUID()
   appendFileSync(`${FILES}/ledger`, `${lastLine}\n`)
   const read = () => readFileSync(`${FILES}/executed`, 'utf8').split('\n')
-  load.reconcile(await eventually(read, lines => lines.includes(lastLine)))
+  load.reconcileWithLedgers(await eventually(read, lines => lines.includes(lastLine)))
   return load.stats()
 }
 

@@ -77,8 +77,8 @@ class Site {
       balancing: balancing as unknown as BalancerWiring,
       eventLog: { append: entry => this.outcomes.push(entry.kind === 'command' ? entry.outcome : '') },
       services: {
-        preview: () => ({ services: this.services, newInstances: [] }),
-        assertApplicable: () => undefined,
+        previewChanges: () => ({ services: this.services, newInstances: [] }),
+        assertCanApplySpecs: () => undefined,
         applySpecs: (_next: unknown, _tags: unknown, undo: Site['undo']) => (this.undo = undo),
       } as unknown as HostServices,
       handlers: { replace: () => undefined } as unknown as EventHandlers,

@@ -18,9 +18,14 @@ import {
 } from '../../config/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { type EventHandlers, parseHandler } from '../../gossip/handlers/index.ts'
-import { type Overrides, listScaledNames } from '../../replicas/autoscaler/index.ts'
+import { type Overrides, listScaledServicesAndPools } from '../../replicas/autoscaler/index.ts'
 import type { HostServices } from '../services/services.ts'
-import { keyAlerts, listSettingsNeedingRestart, mergeReloadedTags, withCurrentRole } from './reload.ts'
+import {
+  listKeyChangeAlerts,
+  listSettingsNeedingRestart,
+  mergeReloadedTags,
+  withCurrentRole,
+} from './reload.ts'
 
 interface ApplyQuery {
   readonly user?: string | undefined
@@ -136,11 +141,11 @@ export class ConfigManager {
    */
   async checkReleaseSet(application: string, releaseSet: ReleaseSet): Promise<void> {
     const next = this.withReleaseSet(application, releaseSet)
-    this.#deps.services.assertApplicable(next.services, this.#computeTags(next))
+    this.#deps.services.assertCanApplySpecs(next.services, this.#computeTags(next))
     // Skip planning if the load balancer's settings are unchanged, because planning all pools is
     // expensive.
     if (isDeepStrictEqual(next.balancer, this.#active.balancer)) return
-    const { refusal } = (await this.#planBalancer(toBalancerSettings(next))) ?? {}
+    const { refusal } = (await this.#previewBalancerChange(toBalancerSettings(next))) ?? {}
     if (refusal !== undefined) throw new RefusedError(refusal)
   }
 
@@ -163,7 +168,7 @@ export class ConfigManager {
       const others = services.wanted.filter(spec => spec.application !== application)
       const applicationServices = withRelease.services.filter(spec => spec.application === application)
       const next = { ...withRelease, services: [...others, ...applicationServices] }
-      services.assertApplicable(next.services, this.#computeTags(next))
+      services.assertCanApplySpecs(next.services, this.#computeTags(next))
       const { balancer } = next
       const { balancer: before, acme } = this.#active
       if (balancer && !isDeepStrictEqual([balancer, next.acme], [before, acme])) {
@@ -181,7 +186,7 @@ export class ConfigManager {
   async plan(): Promise<PlanReport> {
     const problem = this.#lastProblem
     const next = this.readFiles()
-    const plan = this.#buildPlan(next, await this.#planBalancer(toBalancerSettings(next)))
+    const plan = this.#buildPlan(next, await this.#previewBalancerChange(toBalancerSettings(next)))
     const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
     // If the files match the active configuration again, clear the alert about the last failure. Keep
     // it if another change failed while the plan was being computed.
@@ -203,7 +208,7 @@ export class ConfigManager {
     const { balancing, services } = this.#deps
     return this.#runChange(query, async actor => {
       const next = readConfig() // if this throws, `#runChange` records the error in the event log
-      services.assertApplicable(next.services, this.#computeTags(next)) // fail before HAProxy is changed
+      services.assertCanApplySpecs(next.services, this.#computeTags(next)) // fail before HAProxy is changed
       // If the previous change can still be rolled back, its instances aren't ready yet, so it isn't a
       // safe configuration to return to. In that case, keep the older rollback target.
       const fallback = (services.mayRollBack ? this.#fallback : undefined) ?? {
@@ -212,7 +217,7 @@ export class ConfigManager {
       }
       const nextBalancer = toBalancerSettings(next)
       // Errors can be ignored here, because `balancing.apply` throws the same errors below.
-      const balancerPlan = await this.#planBalancer(nextBalancer).catch(() => undefined)
+      const balancerPlan = await this.#previewBalancerChange(nextBalancer).catch(() => undefined)
       const plan = this.#buildPlan(next, balancerPlan)
       const changes = plan.settings.filter(({ path }) => path.startsWith('balancer.'))
       const causes = [{ what: actor }, ...changes.slice(0, SETTINGS_IN_RECEIPT_MAX).map(toReceiptCause)]
@@ -230,13 +235,13 @@ export class ConfigManager {
   /**
    * Reapplies the load balancer's current settings after the routes from container labels have changed.
    * The configuration files and the HAProxy template aren't read again.
-   * @param what The cause of the change, which is recorded in the receipt.
+   * @param cause The cause of the change, which is recorded in the receipt.
    * @throws any error of `BalancerWiring.apply`
    */
-  async reapplyBalancer(actor: string, what: string): Promise<void> {
+  async reapplyBalancer(actor: string, cause: string): Promise<void> {
     const { balancing } = this.#deps
     await this.#queue.run(async () => {
-      await balancing?.apply(balancing.applied, { actor, causes: [{ what }] })
+      await balancing?.apply(balancing.applied, { actor, causes: [{ what: cause }] })
     })
   }
 
@@ -266,7 +271,7 @@ export class ConfigManager {
    */
   keyAlerts(clusterKey: Uint8Array | undefined): RaisedAlert[] {
     try {
-      return keyAlerts(this.#atStart, clusterKey, this.readFiles())
+      return listKeyChangeAlerts(this.#atStart, clusterKey, this.readFiles())
     } catch {
       return [] // `findFileProblem` reports invalid files
     }
@@ -291,7 +296,9 @@ export class ConfigManager {
     return receipt
   }
 
-  async #planBalancer(next: SettingsWithTemplate | undefined): Promise<ChangePreview | undefined> {
+  async #previewBalancerChange(
+    next: SettingsWithTemplate | undefined,
+  ): Promise<ChangePreview | undefined> {
     return next && (await this.#deps.balancing?.plan(next))
   }
 
@@ -299,7 +306,7 @@ export class ConfigManager {
     return {
       ...(balancerPlan ?? EMPTY_BALANCER_PLAN),
       settings: listSettingChanges(this.#active.origin.settings, next),
-      ...this.#deps.services.preview(next.services),
+      ...this.#deps.services.previewChanges(next.services),
       restart: listSettingsNeedingRestart(this.#atStart, next),
     }
   }
@@ -339,7 +346,7 @@ export class ConfigManager {
     services.applySpecs(next.services, ownTags, undo)
     const { balancer } = this.#active // adding or removing the load balancer requires a restart
     this.#active = { ...next, balancer: balancer && (next.balancer ?? balancer) }
-    this.#deps.overrides?.configure(listScaledNames(this.#active))
+    this.#deps.overrides?.configure(listScaledServicesAndPools(this.#active))
     handlers.replace(next.event_handlers.map(parseHandler))
     await this.#deps.shipping?.configure({ log: next.log })
     await tags.set(ownTags)
@@ -372,7 +379,7 @@ export class ConfigManager {
         this.#lastProblem = undefined
         return made
       })
-      const settings = listActivatedSettings(report.plan)
+      const settings = listSettingsAppliedWithoutRestart(report.plan)
       eventLog.append({
         kind: 'command',
         actor,
@@ -450,7 +457,7 @@ function buildApplyReport(plan: PlanReport, receipt: Receipt | undefined): Apply
  * Returns the paths of the changed settings that take effect immediately, without a restart of the
  * agent.
  */
-function listActivatedSettings({ settings, restart }: PlanReport): string[] {
+function listSettingsAppliedWithoutRestart({ settings, restart }: PlanReport): string[] {
   const paths = settings.map(({ path }) => path)
   return paths.filter(path => !restart.some(key => `${path}.`.startsWith(`${key}.`)))
 }

@@ -33,7 +33,7 @@ export function listSettingsNeedingRestart(running: AgentConfig, next: AgentConf
   // Compare `node.name` only if it is set explicitly, because its default is the hostname.
   const values: readonly (readonly [string, unknown, unknown])[] = [
     ['node.name', running.node.isNamed && running.node.name, next.node.isNamed && next.node.name],
-    // Ignore the cluster keys, because a running agent can change them without a restart. `keyAlerts`
+    // Ignore the cluster keys, because a running agent can change them without a restart. `listKeyChangeAlerts`
     // warns if the next agent would start with different keys.
     ['cluster', { ...running.cluster, keys: 0 }, { ...next.cluster, keys: 0 }],
     ['balancer', running.balancer === undefined, next.balancer === undefined],
@@ -56,7 +56,7 @@ export function listSettingsNeedingRestart(running: AgentConfig, next: AgentConf
  * configuration files contain a different key from the one that the running agent uses.
  * @param clusterKey The primary key that currently encrypts gossip.
  */
-export function keyAlerts(
+export function listKeyChangeAlerts(
   running: AgentConfig,
   clusterKey: Uint8Array | undefined,
   { cluster: next }: AgentConfig,

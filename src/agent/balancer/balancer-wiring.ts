@@ -8,7 +8,7 @@ import {
   Listeners,
   type Scope,
 } from '../../base/tools/index.ts'
-import { logWithSentences, type RaisedAlert } from '../../operator/diagnostics/index.ts'
+import { createSentenceLog, type RaisedAlert } from '../../operator/diagnostics/index.ts'
 import type {
   Balancer,
   BalancerConfig,
@@ -100,7 +100,7 @@ export class BalancerWiring implements BalancerForDrains {
   #applied: SettingsWithTemplate
   #invalidTagCount = 0
   /**
-   * The names of the members that were absent when `expelAbsentMembers` removed their servers. Such a
+   * The names of the members that were absent when `removeServersOfAbsentMembers` removed their servers. Such a
    * member is treated as having left, unless it has rejoined the cluster since then.
    */
   #expelled: readonly string[] = []
@@ -145,7 +145,7 @@ export class BalancerWiring implements BalancerForDrains {
     const members = new Map(cluster?.members)
     // If a server's member isn't in the member list, the server may normally stay in its pool
     // indefinitely, because the member could be behind a network partition. However, if an operator has
-    // force-drained the server, or `expelAbsentMembers` has removed it, treat the member as having
+    // force-drained the server, or `removeServersOfAbsentMembers` has removed it, treat the member as having
     // left.
     const forced = this.drains.active().filter(({ pool, forced }) => forced && pool === undefined)
     for (const name of [...forced.map(({ server }) => server), ...this.#expelled])
@@ -172,7 +172,7 @@ export class BalancerWiring implements BalancerForDrains {
    * Takes servers out of rotation if their members aren't currently in the cluster, even if that leaves
    * a pool without servers.
    */
-  expelAbsentMembers(): void {
+  removeServersOfAbsentMembers(): void {
     const present = new Set(this.#deps.serf.members().map(({ name }) => name))
     const servers = this.balancer.status().pools.flatMap(pool => pool.servers)
     this.#expelled = servers.map(toMemberName).filter(name => !present.has(name))
@@ -196,7 +196,7 @@ export class BalancerWiring implements BalancerForDrains {
 
   #fileLimitAlerts(): RaisedAlert[] {
     const wanted = this.settings().max_connections
-    const limit = this.balancer.fileLimit()
+    const limit = this.balancer.restrictingFileLimit()
     return wanted === undefined || limit === undefined ? [] : [{ code: 'open-files', wanted, ...limit }]
   }
 
@@ -262,10 +262,10 @@ export class BalancerWiring implements BalancerForDrains {
   async plan(next: SettingsWithTemplate): Promise<ChangePreview> {
     await writePlaceholderCertificate(this.#config, next.settings, this.#deps.log)
     const plan = this.#routes.plan(next.settings)
-    let preview = await this.#preview(next, plan.settings)
+    let preview = await this.#previewChange(next, plan.settings)
     const reduced =
       preview.refusal === undefined ? undefined : await this.#planWithoutRefusedRoutes(next, plan)
-    if (reduced !== undefined) preview = await this.#preview(next, reduced.settings)
+    if (reduced !== undefined) preview = await this.#previewChange(next, reduced.settings)
     const { before, after } = preview
     // Mask the secrets lazily, because masking is slow with many pools and a deploy only reads
     // `refusal`.
@@ -318,11 +318,14 @@ export class BalancerWiring implements BalancerForDrains {
   #planWithoutRefusedRoutes(next: SettingsWithTemplate, plan: RoutePlan<CompleteBalancerSettings>) {
     return this.#routes.planWithoutRefused(
       plan,
-      async settings => (await this.#preview(next, settings)).refusal,
+      async settings => (await this.#previewChange(next, settings)).refusal,
     )
   }
 
-  #preview(next: SettingsWithTemplate, settings: CompleteBalancerSettings): Promise<ChangePreview> {
+  #previewChange(
+    next: SettingsWithTemplate,
+    settings: CompleteBalancerSettings,
+  ): Promise<ChangePreview> {
     return this.balancer.plan(this.#buildConfig(next, settings))
   }
 
@@ -333,14 +336,14 @@ export class BalancerWiring implements BalancerForDrains {
 
   /** Returns the display names of the pools that were created from container labels. */
   poolTitles(): ReadonlyMap<string, string> {
-    return this.#routes.titles()
+    return this.#routes.poolTitles()
   }
 
   /**
    * Calls the listener whenever `settings()` may have changed.
    * @returns a function that removes the listener
    */
-  onSettings(listener: () => void): () => void {
+  onSettingsChange(listener: () => void): () => void {
     return this.#settingsChanges.add(listener)
   }
 
@@ -369,7 +372,7 @@ export class BalancerWiring implements BalancerForDrains {
     this.balancer.readmit(pool, endpoint)
   }
 
-  async countFailed(pool: string): Promise<number> {
+  async countFailedRequests(pool: string): Promise<number> {
     const sinceLastSample = await this.metrics.countNewFailures(pool)
     return sinceLastSample + (this.metrics.poolSeries(pool)?.totals.failed ?? 0)
   }
@@ -423,7 +426,7 @@ export async function startBalancing(
 ): Promise<BalancerWiring> {
   const haproxy = await import('../../balancer/haproxy/index.ts')
   const { clock, serf, supervisor, eventLogWriter, providers, docker } = deps
-  const log = logWithSentences(componentLog(deps.log, 'balancer'))
+  const log = createSentenceLog(componentLog(deps.log, 'balancer'))
   const routes = new LabelRoutes(initial.settings, {
     log,
     self: config.node.name,
@@ -447,7 +450,7 @@ export async function startBalancing(
   eventLogWriter.recordMissedChanges(balancer.status())
   scope.defer(balancer.onReceipt(receipt => eventLogWriter.recordReceipt(receipt)))
   scope.defer(balancer.onHealthChange(change => eventLogWriter.recordHealthChange(change)))
-  scope.defer(balancer.onDetection(change => eventLogWriter.recordDetection(change)))
+  scope.defer(balancer.onDetectionChange(change => eventLogWriter.recordOutlierChange(change)))
   const paths = haproxy.socketPaths(balancerConfig)
   const endpointsOf = (server: string) => balancer?.findAnnouncedEndpoints(server)
   const longSessions = () => haproxy.readLongSessions(paths, clock)
@@ -471,14 +474,14 @@ export async function startBalancing(
       log,
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
-      notableClients: () => haproxy.readNotableClients(paths, clock, balancer?.fileLimit()),
+      notableClients: () => haproxy.readNotableClients(paths, clock, balancer?.restrictingFileLimit()),
       serverCounters: before => haproxy.readServerCounters(paths, clock, endpointsOf, before),
       longSessions,
     }),
   })
   scope.defer(
     balancing.metrics.onSample(({ serverSpanMs: spanMs, servers, pools }) => {
-      if (spanMs > 0) balancing.balancer.addSample({ spanMs, servers, pools })
+      if (spanMs > 0) balancing.balancer.addTrafficSample({ spanMs, servers, pools })
     }),
   )
   scope.defer(balancing.drains.start())

@@ -88,19 +88,19 @@ export class StickTables {
    * Returns the load balancers whose table entries this one is still waiting for, for example just
    * after it started. Each is listed for at most 10 seconds.
    */
-  learningFrom(): string[] {
+  listAwaitedBalancers(): string[] {
     return [...this.#partners]
-      .filter(([, partner]) => partner.behindSinceMs !== undefined && !this.#isOverdue(partner))
+      .filter(([, partner]) => partner.behindSinceMs !== undefined && !this.#isSyncOverdue(partner))
       .map(([name]) => name)
   }
 
   alerts(): RaisedAlert[] {
-    const silent = [...this.#partners].filter(([, partner]) => this.#isOverdue(partner))
+    const silent = [...this.#partners].filter(([, partner]) => this.#isSyncOverdue(partner))
     if (silent.length === 0) return []
     return [{ code: 'stick-tables-unshared', silent: silent.map(([name]) => name).sort() }]
   }
 
-  #isOverdue({ behindSinceMs }: Partner): boolean {
+  #isSyncOverdue({ behindSinceMs }: Partner): boolean {
     return behindSinceMs !== undefined && this.#deps.clock.nowMs() - behindSinceMs >= GRACE_PERIOD_MS
   }
 
@@ -138,13 +138,13 @@ export class StickTables {
       try {
         if (await this.#runLink(partner, await streams.open(name, signal))) pauses = 0
       } catch (failure) {
-        if (!isLogged && this.#isOverdue(partner))
+        if (!isLogged && this.#isSyncOverdue(partner))
           log.warn(
             { balancer: name, reason: messageOf(failure) },
             'cannot share stick tables with a peer',
           )
       }
-      isLogged = this.#isOverdue(partner)
+      isLogged = this.#isSyncOverdue(partner)
       await sleep(clock, backoffMs(RETRY_BACKOFF, pauses++), signal).catch(() => undefined)
     }
   }

@@ -67,7 +67,7 @@ export function describeCertificates({
       return areUnused ? { ...message, code: 'certificate-unused' as const } : message
     }),
     ...ownFiles.map((file): CertificateMessage => {
-      const code = findExpiryCode(file, nowMs) ?? 'certificate-valid'
+      const code = findExpiryAlertCode(file, nowMs) ?? 'certificate-valid'
       const also = code === 'certificate-valid' ? undefined : ({ code: 'certificate-own' } as const)
       return { code, name: file.path, until: toIsoTime(file.endsAtMs), balancers: [node], also }
     }),
@@ -156,7 +156,8 @@ function describeManagedCertificate(status: CertificateStatus, nowMs: number): C
   if (certificate === undefined) return { code: 'certificate-missing', isNew, ...common }
   const { endsAtMs, renewAtMs } = certificate
   const code =
-    findExpiryCode(certificate, nowMs) ?? (problem ? 'certificate-not-renewed' : 'certificate-valid')
+    findExpiryAlertCode(certificate, nowMs) ??
+    (problem ? 'certificate-not-renewed' : 'certificate-valid')
   return { code, until: toIsoTime(endsAtMs), renewal: toIsoTime(renewAtMs), ...common }
 }
 
@@ -165,7 +166,7 @@ function describeManagedCertificate(status: CertificateStatus, nowMs: number): C
  * "Soon" means within two weeks, or within the last sixth of the certificate's lifetime if that is
  * shorter.
  */
-function findExpiryCode(
+function findExpiryAlertCode(
   { startsAtMs, endsAtMs }: { startsAtMs: number; endsAtMs: number },
   nowMs: number,
 ) {

@@ -6,7 +6,7 @@ import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
-import { joinEarly } from '../../cluster/node/index.ts'
+import { tryJoinDuringStartup } from '../../cluster/node/index.ts'
 import { listOtherBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 
@@ -78,7 +78,7 @@ export async function startCertificates(
   }
   scope.defer(serf.onChange(wakeIfBalancersChange))
   await certificates.prepare(listAcmeDomains(settings), acme, async () => {
-    if (canShare && wantsToJoin) await joinEarly(config, deps)
+    if (canShare && wantsToJoin) await tryJoinDuringStartup(config, deps)
   })
   certificates.configure(listAcmeDomains(settings), acme)
   return certificates

@@ -1,4 +1,4 @@
-import { addressCommands } from '../../balancer/drain/index.ts'
+import { createVirtualIpHandlers } from '../../balancer/drain/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
 import type { NodeContext } from './context.ts'
 
@@ -8,7 +8,7 @@ import type { NodeContext } from './context.ts'
  */
 export function addVirtualIpCommands(node: NodeContext, addresses: SharedAddresses | undefined): void {
   node.components.add({
-    api: addressCommands({ ...node, addresses }),
+    api: createVirtualIpHandlers({ ...node, addresses }),
     alerts: () => addresses?.problems() ?? [],
   })
 }

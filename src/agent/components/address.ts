@@ -96,14 +96,14 @@ export async function startVirtualIps(
       hosts: () => listClusterHosts(serf, applications.topologies()),
       pools: () => listPoolHosts(balancing, serf, applications.topologies(), haproxy.listPublicDomains),
       health: () => collectHealthFacts(node, balancing, isJoining()),
-      learningFrom: () => stickTables?.learningFrom() ?? [],
+      learningFrom: () => stickTables?.listAwaitedBalancers() ?? [],
       explain: ({ reason }) => reason && toSentence(reason),
       isFrontend: address => balancing.balancer.createFrontendMatcher()(address),
       endKeepAlive: () => endKeepAlive(balancing, node),
-      requestAges: () => haproxy.readOldWorkerClientAges(sockets, clock).catch(() => new Map()),
+      requestAges: () => haproxy.readOldWorkerSessionAges(sockets, clock).catch(() => new Map()),
     }),
   )
-  scope.defer(balancing.onSettings(sharing.wake))
+  scope.defer(balancing.onSettingsChange(sharing.wake))
   scope.defer(balancing.drains.onChange(sharing.wake))
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && sharing.wake()))
   scope.defer(
@@ -115,7 +115,7 @@ export async function startVirtualIps(
   logVirtualIpChanges(sharing, node)
   components.add({
     api: {
-      'GET /internal/address-report': ({ since }) => sharing.report(since),
+      'GET /internal/address-report': ({ since }) => sharing.waitForReport(since),
       'POST /internal/address-report': ({ body }) => {
         sharing.receiveReport(body)
         return {}

@@ -17,7 +17,7 @@ import {
   toVolumeUser,
   splitCommandLine,
 } from '../../host/supervisor/index.ts'
-import { askForAddresses } from '../../balancer/drain/index.ts'
+import { askBalancersForVirtualIps } from '../../balancer/drain/index.ts'
 import { listElectedAddresses } from '../../balancer/vip/schema.ts'
 import {
   Applications,
@@ -124,7 +124,7 @@ export function startReleaseActivation(
         )
         const hasFailover = balancing
           ? listElectedAddresses(balancing.settings()).length > 0
-          : await askForAddresses(serf, node.peers).then(
+          : await askBalancersForVirtualIps(serf, node.peers).then(
               ({ addresses }) => addresses.length > 0,
               () => false,
             )

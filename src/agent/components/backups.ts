@@ -20,7 +20,7 @@ export function startBackups(node: NewNode, applications: Applications): Backups
         return {}
       },
       'GET /internal/backup-hosts': ({ application }) => backups.listHosts(application),
-      'GET /internal/backup-file': request => backups.readPiece(request),
+      'GET /internal/backup-file': request => backups.readRepositoryFilePiece(request),
     },
     alerts: () => backups.alerts(),
     prepareToLeave: () => backups.stop(),

@@ -62,7 +62,7 @@ export async function startBalancer(
     api: {
       ...dashboard.handlers(serf, balancing),
       'POST /internal/certificates': ({ body }, { ip = '?' }) =>
-        certificates?.shareWith(ip, body.known) ?? {},
+        certificates?.shareStateWithBalancer(ip, body.known) ?? {},
     },
     alerts: () => [...(balancing?.alerts() ?? []), ...certificateAlerts(reportDeps)],
     prepareToLeave: () => balancing?.drains.stopEnforcingBudget(),
@@ -84,7 +84,7 @@ export async function shareStickTables(
   balancing: BalancerWiring | undefined,
 ): Promise<StickTables | undefined> {
   if (balancing === undefined) return undefined
-  const { LINKS_MAX, linkTables, socketPaths } = await import('../../balancer/haproxy/index.ts')
+  const { LINKS_MAX, linkStickTables, socketPaths } = await import('../../balancer/haproxy/index.ts')
   const socketPath = socketPaths({ runDir: config.run_dir }).peers
   const tables = new StickTables({
     clock,
@@ -93,7 +93,7 @@ export async function shareStickTables(
     balancer: balancing.balancer,
     streams: peers.balancerStreams,
     linksMax: LINKS_MAX,
-    link: (stream, number) => linkTables(stream, { socketPath, number }, clock),
+    link: (stream, number) => linkStickTables(stream, { socketPath, number }, clock),
   })
   scope.defer(tables.start())
   components.add({ alerts: () => tables.alerts() })
@@ -101,7 +101,7 @@ export async function shareStickTables(
 }
 
 /** Orders and renews the load balancer's certificates in the background. */
-export function renewCertificates(
+export function startRenewingCertificates(
   { supervisor, scope }: NodeContext,
   { certificates, balancing }: BalancerParts,
 ): void {

@@ -18,13 +18,13 @@ import {
   type Sources,
   buildWhyReport,
 } from '../../operator/diagnostics/index.ts'
-import { askForAddresses, type OperatorDrains } from '../../balancer/drain/index.ts'
-import { askForCounts } from '../../balancer/metrics/index.ts'
+import { askBalancersForVirtualIps, type OperatorDrains } from '../../balancer/drain/index.ts'
+import { askBalancersForCounts } from '../../balancer/metrics/index.ts'
 import { listLabeledServerStatuses } from '../../balancer/routes/index.ts'
-import { type Overview, requireReplicas } from '../../replicas/autoscaler/index.ts'
+import { type Overview, findReplicasOrThrow } from '../../replicas/autoscaler/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
 import type { SharedAddresses } from '../../balancer/vip/index.ts'
-import { arrivalText } from '../../balancer/vip/sentences.ts'
+import { trafficTakeoverText } from '../../balancer/vip/sentences.ts'
 import type { ConfigManager } from '../apply/config-manager.ts'
 import { readHistory } from '../event-log/event-log-api.ts'
 import { buildAgentStatus } from '../status.ts'
@@ -54,16 +54,16 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
   const { eventLog, components } = node
   const others = new OtherAgents(node)
   const sinks = new SinkMonitor({ ...node, others, own: () => parts.shipping.status() })
-  let report: Awaited<ReturnType<typeof startReport>>
+  let report: Awaited<ReturnType<typeof startReporter>>
   const sources: Sources = {
     ...createDiagnosticSources(node, parts),
     others,
     sinks: () => sinks.reports(),
     ownSinks: () => sinks.sharedStatuses(),
     reported: () => report?.reporter.otherBalancerAlerts() ?? [],
-    sinceOf: id => report?.reporter.sinceOf(id),
+    sinceOf: id => report?.reporter.getAlertStartMs(id),
   }
-  report = await startReport(node, parts, sources)
+  report = await startReporter(node, parts, sources)
   const { reporter, traffic } = report ?? {}
   if (report === undefined) startFallbackNotifier(node, sources, () => parts.configuring.active)
   const askForMetrics = async () => {
@@ -71,7 +71,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
     if (traffic !== undefined) return await traffic.fetchMetrics(query)
     const [{ combineBalancerMetrics: allMetricsOf }, counts] = await Promise.all([
       loadTrafficMetrics(),
-      askForCounts(node, query),
+      askBalancersForCounts(node, query),
     ])
     return allMetricsOf(query, node.clock.wallMs(), counts)
   }
@@ -85,7 +85,7 @@ export async function startDiagnostics(node: NodeContext, parts: DiagnosedParts)
         const all = await parts.overview.fetchReplicas(service)
         return await buildScaleList(
           sources,
-          service === undefined ? all : [requireReplicas(all, service, node)],
+          service === undefined ? all : [findReplicasOrThrow(all, service, node)],
         )
       },
       'GET /v1/why': ({ what }) => buildWhyReport(sources, what, askForMetrics),
@@ -125,7 +125,7 @@ function createDiagnosticSources(node: NodeContext, parts: DiagnosedParts) {
       }),
     addresses: () => parts.addresses?.status() ?? [],
     askForAddresses: async () =>
-      (await askForAddresses(serf, node.peers).catch(() => undefined))?.addresses ?? [],
+      (await askBalancersForVirtualIps(serf, node.peers).catch(() => undefined))?.addresses ?? [],
     overview: parts.overview,
     undeployed: () =>
       parts.applications.reports().flatMap(({ name, complete }) => (complete.length === 0 ? name : [])),
@@ -142,7 +142,7 @@ function createDiagnosticSources(node: NodeContext, parts: DiagnosedParts) {
   }
 }
 
-async function startReport(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
+async function startReporter(node: NodeContext, parts: DiagnosedParts, sources: Sources) {
   const { clock, serf, peers, eventLog, scope, components } = node
   const { balancing, configuring, deploys } = parts
   if (balancing === undefined) return undefined
@@ -216,9 +216,9 @@ async function startReport(node: NodeContext, parts: DiagnosedParts, sources: So
     addresses?.status().some(each => each.ip === ip && each.active.includes(node.node)) === true
   if (addresses)
     scope.defer(
-      addresses.onTrafficArrival(
+      addresses.onTrafficTakeover(
         arrival =>
-          void reporter.notifier.sendVirtualIpMoveMessage(arrivalText(arrival), () =>
+          void reporter.notifier.sendVirtualIpMoveMessage(trafficTakeoverText(arrival), () =>
             isHeld(arrival.ip),
           ),
       ),

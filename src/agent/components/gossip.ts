@@ -27,8 +27,8 @@ import { rpcAlerts, startRpc } from '../rpc/rpc.ts'
 import type { HostContext, NodeContext } from './context.ts'
 import { discardSavedClusterState } from './new-key.ts'
 import { startSharedState } from './state.ts'
-import { announceFirstDeploys } from '../../replicas/applications/index.ts'
-import { AllowedMembers, announceFirstReplicas } from '../../replicas/scheduler/index.ts'
+import { announceDeploysAtStartup } from '../../replicas/applications/index.ts'
+import { AllowedMembers, announceAdoptedReplicas } from '../../replicas/scheduler/index.ts'
 import { ALL_ROUTES } from '../routes.ts'
 
 /** The context of a node that has just started to gossip. */
@@ -51,8 +51,8 @@ export function createTags({ config, clock, log }: HostContext, supervisor: Supe
     isMainOfContainer: isContainerMainProcess(),
     feedsTraefik: config.api.traefik !== undefined,
   })
-  announceFirstDeploys(config.state_dir, tags)
-  announceFirstReplicas(supervisor, tags)
+  announceDeploysAtStartup(config.state_dir, tags)
+  announceAdoptedReplicas(supervisor, tags)
   return tags
 }
 

@@ -7,7 +7,7 @@ import {
   followRoutes,
   LABELS_ATTACHMENT,
   OtherHosts,
-  routeAlerts,
+  listUnsharedRouteAlerts,
   watchContainers,
 } from '../../balancer/providers/index.ts'
 import { RouteClaims, SavedRoutes } from '../../balancer/routes/index.ts'
@@ -52,7 +52,7 @@ export function announceContainers(node: NewNode, containers: ContainerWatcher |
   components.add({
     alerts: () => [
       ...(containers?.alerts() ?? []),
-      ...routeAlerts(containers, serf, keyring !== undefined),
+      ...listUnsharedRouteAlerts(containers, serf, keyring !== undefined),
     ],
   })
   if (containers === undefined) return
@@ -89,7 +89,7 @@ export function followLabelRoutes(
     const { hosts, pools } = balancing.settings().labels
     return node.config.docker.discover || hosts !== null || pools.length > 0
   }
-  const onSettings = (listener: () => void) => balancing.onSettings(listener)
+  const onSettings = (listener: () => void) => balancing.onSettingsChange(listener)
   const hasUnusedPool = () => balancing.unusedPools().length > 0
   followRoutes(docker, { ...node, configuring, usesLabels, onSettings, hasUnusedPool }, node.scope)
 }

@@ -6,7 +6,7 @@ import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
 import { Scope } from '../../base/tools/index.ts'
 import { Firewall } from '../../host/firewall/index.ts'
-import { discardSavedClusterState, expelAbsentMembers } from './new-key.ts'
+import { discardSavedClusterState, removeAbsentMembers } from './new-key.ts'
 
 const WEB = { name: 'web-2', ip: '10.0.0.3', tags: {} }
 const LB = { name: 'lb', ip: '10.0.0.1', tags: { role: 'balancer' } }
@@ -38,7 +38,7 @@ async function hostWithNewKey() {
       scope.run(signal => firewall.watch(signal))
       const serf = { members: () => [{ name: 'web-1' }, ...othersAt(second)] }
       const parts = { firewall, docker: { routes: { forgetFormerHosts() {} } } }
-      expelAbsentMembers({ ...host, serf, scope } as never, parts as never)
+      removeAbsentMembers({ ...host, serf, scope } as never, parts as never)
       for (; second < seconds; second++) {
         await setTimeout(0) // Let pending promises run before the clock advances.
         host.clock.advance(1_000)

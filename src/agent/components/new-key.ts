@@ -40,7 +40,7 @@ export async function discardSavedClusterState({ config, log }: HostContext): Pr
  * rejoined with the new key. They can't be removed at startup, because the legitimate hosts receive the
  * new key one at a time.
  */
-export function expelAbsentMembers(
+export function removeAbsentMembers(
   { config, serf, clock, scope }: NodeContext,
   {
     balancing,
@@ -64,7 +64,7 @@ export function expelAbsentMembers(
     await poll(isClusterBack, { pauseMs: 1_000, clock, signal })
     await sleep(clock, REJOIN_TIMEOUT_MS, signal).catch(() => undefined) // rejects if the agent is stopping
     if (signal.aborted) return
-    balancing?.expelAbsentMembers()
+    balancing?.removeServersOfAbsentMembers()
     docker.routes.forgetFormerHosts()
     await firewall.forgetAbsentMembers()
     await pending.delete().catch(() => undefined) // if this fails, the next agent repeats the steps above

@@ -33,7 +33,7 @@ export async function startOrchestration(
       scaling,
       overrides,
       pools: () => balancing.settings().pools,
-      onSettings: listener => balancing.onSettings(listener),
+      onSettings: listener => balancing.onSettingsChange(listener),
       status: () => balancing.status(),
       orchestratorOf: (pool, command) =>
         createCommandOrchestrator(

@@ -5,7 +5,7 @@ import {
   Overview,
   type Scaling,
   createScaleHandlers,
-  listScaledNames,
+  listScaledServicesAndPools,
 } from '../../replicas/autoscaler/index.ts'
 import { listHostsWithService } from '../../cluster/tags/index.ts'
 import type { Scheduler } from '../../replicas/scheduler/index.ts'
@@ -15,7 +15,7 @@ const RECORD_DELAY_MS = 200
 
 /** Creates the store for the replica counts that operators have set with `muster scale`. */
 export function createOverrides(node: NewNode): Overrides {
-  return new Overrides(listScaledNames(node.config), node, node.scope)
+  return new Overrides(listScaledServicesAndPools(node.config), node, node.scope)
 }
 
 interface ReplicaParts {

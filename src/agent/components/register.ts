@@ -37,7 +37,7 @@ export function registerServices(
   scope.defer(supervisor.onChange(update))
   scope.defer(supervisor.onConfigured(update))
   scope.defer(new Drains(node).onChange(update))
-  services.addDrain(async (service, signal) => (await loading)?.drain(service, signal))
+  services.addDrainHook(async (service, signal) => (await loading)?.drain(service, signal))
   components.add({
     alerts: () => registrations?.alerts() ?? [],
     stop: async how => {

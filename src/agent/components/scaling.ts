@@ -34,7 +34,7 @@ export function startAutoscaling(node: NewNode, parts: ScalingParts): Scaling | 
     metrics,
     counts,
     pools: () => balancing.settings().pools,
-    onSettings: (listener: () => void) => balancing.onSettings(listener),
+    onSettings: (listener: () => void) => balancing.onSettingsChange(listener),
     isDeploying: (service: string) => deploys.isRunning(service),
   }
   const scaling = Scaling.start(deps, scope)

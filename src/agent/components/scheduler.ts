@@ -44,7 +44,7 @@ export async function scheduleReplicas(
   )
   replaceOutliers(node, scope)
   components.add({
-    prepareToLeave: graceOver => scheduler.handOver(graceOver),
+    prepareToLeave: graceOver => scheduler.moveReplicasToOtherHosts(graceOver),
     stop: () => scheduler.stop(),
   })
   return scheduler
@@ -77,13 +77,13 @@ export function announceAllowedServers(node: NewNode, balancing: BalancerWiring 
  * Tells the hosts that run replicas which replicas this load balancer can't reach or considers broken,
  * so that they find out sooner than through gossip's failure detection.
  */
-export function reportLostHosts(node: NewNode, balancing: BalancerWiring | undefined): void {
+export function reportDownReplicas(node: NewNode, balancing: BalancerWiring | undefined): void {
   if (balancing === undefined) return
   const { balancer } = balancing
   const onChange = (listener: () => void) => {
     const stops = [
       balancer.onHealthChange(listener),
-      balancer.onDetection(listener),
+      balancer.onDetectionChange(listener),
       balancer.onReceipt(listener),
     ]
     return () => stops.forEach(stop => stop())

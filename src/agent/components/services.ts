@@ -22,7 +22,7 @@ import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import { readMemoryWithSwap } from '../drivers/usage.ts'
 import { HostMeter, measureMemory } from '../services/host-meter.ts'
 import { handleLogsRequest } from '../services/logs.ts'
-import { HostServices, allowReplacingWhenSafe } from '../services/services.ts'
+import { HostServices, allowServiceReplacementWhenSafe } from '../services/services.ts'
 import type { NodeContext } from './context.ts'
 import type { NewNode } from './gossip.ts'
 import type { Overrides } from '../../replicas/autoscaler/index.ts'
@@ -55,10 +55,11 @@ export function manageServices(
     api: {
       'POST /v1/restart': ({ service, user }) => {
         services.restart(service, user)
-        return { restart: 'begun', ...(services.stopsFirst(service) && { stopsFirst: true }) }
+        return { restart: 'begun', ...(services.stopsOldReplicaFirst(service) && { stopsFirst: true }) }
       },
       'GET /v1/rollout': ({ service }) => services.reportRollout(service),
-      'GET /internal/old-transfers': ({ application }) => services.countOldTransfers(application),
+      'GET /internal/old-transfers': ({ application }) =>
+        services.countTransfersOnOldInstances(application),
       'GET /internal/refused-members': ({ pool }) => ({
         members: node.allowed.listRefusedMembers(pool),
       }),
@@ -103,7 +104,7 @@ export function manageDrains(
   addresses: SharedAddresses | undefined,
 ): OperatorDrains {
   const drains = new OperatorDrains({ ...node, serf: node.allowed })
-  if (addresses !== undefined) balancing?.drains.setAddresses(addresses)
+  if (addresses !== undefined) balancing?.drains.setVirtualIps(addresses)
   const connectionWaitMs = () => balancing?.settings().failover.drain
   node.components.add({
     api: {
@@ -115,7 +116,7 @@ export function manageDrains(
 }
 
 /** Adds the API that lets operators deploy a new release. */
-export async function manageDeploys(
+export async function startDeployApi(
   node: NodeContext,
   applications: Applications,
   configuring: ConfigManager,
@@ -146,7 +147,7 @@ export async function manageDeploys(
  * started it with different settings.
  */
 export function replaceOutdatedServices(node: NodeContext, services: HostServices): void {
-  allowReplacingWhenSafe(node.config.cluster, services, node, node.scope)
+  allowServiceReplacementWhenSafe(node.config.cluster, services, node, node.scope)
 }
 
 /**
@@ -188,7 +189,7 @@ export function watchResourceLimits({
  * Stops the agent when its main service has exited for good. If the agent runs in a container, the
  * container exits too.
  */
-export function stopWithMainService({ config, supervisor }: NodeContext, agent: Agent): void {
+export function stopAgentWhenMainServiceExits({ config, supervisor }: NodeContext, agent: Agent): void {
   if (config.mainService === undefined) return
   const stopIfFailed = ({ name, state, reason, difference }: ServiceStatus) => {
     if (difference !== undefined) return // this instance is outdated, and a new one will replace it

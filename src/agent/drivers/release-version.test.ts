@@ -2,7 +2,7 @@ import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node
 import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
-import { findVersion } from './release-version.ts'
+import { readProgramVersion } from './release-version.ts'
 
 const COMMIT = '3f9c2ab'.padEnd(40, '0')
 
@@ -22,8 +22,8 @@ test("a process's version and commit are read from its directory, unless those f
     '.git/HEAD': 'ref: refs/heads/main',
     '.git/refs/heads/main': COMMIT,
   })
-  expect(await findVersion(directory, Date.now())).toBe('1.4.2 (3f9c2ab)')
-  expect(await findVersion(directory, 0)).toBeUndefined()
+  expect(await readProgramVersion(directory, Date.now())).toBe('1.4.2 (3f9c2ab)')
+  expect(await readProgramVersion(directory, 0)).toBeUndefined()
 })
 
 test("a service cannot trick the agent into showing another file's contents as its version", async () => {
@@ -33,5 +33,5 @@ test("a service cannot trick the agent into showing another file's contents as i
     '.git/HEAD': 'ref: refs/heads/../../../secret',
   })
   symlinkSync(join(directory, 'secret'), join(directory, 'REVISION'))
-  expect(await findVersion(directory, Date.now())).toBeUndefined()
+  expect(await readProgramVersion(directory, Date.now())).toBeUndefined()
 })

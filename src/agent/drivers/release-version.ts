@@ -22,7 +22,10 @@ const SLACK_MS = 2_000
  * @param startedAtMs When the service started. Files that changed later are ignored, because they don't
  *   describe the running program.
  */
-export async function findVersion(directory: string, startedAtMs: number): Promise<string | undefined> {
+export async function readProgramVersion(
+  directory: string,
+  startedAtMs: number,
+): Promise<string | undefined> {
   const real = (path: string) => realpath(path).catch(() => '')
   const read = async (name: string) => {
     const path = join(await real(directory), name)

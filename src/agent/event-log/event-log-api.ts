@@ -38,7 +38,7 @@ export async function readHistory(
 async function readHistoryPage(eventLog: EventLog, query: EventLogQuery): Promise<HistoryPage> {
   const page = await eventLog.read(query)
   const records = page.records.map(record => ({ ...record, at: toIsoTime(record.at) }) as HistoryRecord)
-  return { ...page, records, begins: formatLogStart(eventLog), problem: eventLog.problem }
+  return { ...page, records, begins: formatLogStartTime(eventLog), problem: eventLog.problem }
 }
 
 async function readPoolsAt(
@@ -47,7 +47,7 @@ async function readPoolsAt(
   subject: string | undefined,
 ): Promise<HistoryPools> {
   const past = await eventLog.poolsAt(at)
-  const times = { at: toIsoTime(at), begins: formatLogStart(eventLog) }
+  const times = { at: toIsoTime(at), begins: formatLogStartTime(eventLog) }
   // Report `whole: true` even though nothing is known about that time. `whole: false` is reserved for a
   // list of servers that is known, but may be incomplete.
   if (past === undefined) return { ...times, known: false, servers: [], whole: true }
@@ -65,7 +65,7 @@ async function readPoolsAt(
   }
 }
 
-function formatLogStart({ beginsAt }: EventLog): string | undefined {
+function formatLogStartTime({ beginsAt }: EventLog): string | undefined {
   return beginsAt === undefined ? undefined : toIsoTime(beginsAt)
 }
 

@@ -100,7 +100,7 @@ export class EventLogWriter {
     this.eventLog.append({ kind: 'check', ...check, ...reasonFields(check.reason) })
   }
 
-  recordDetection(change: DetectionChange): void {
+  recordOutlierChange(change: DetectionChange): void {
     const { isActing, detector, pool, server } = change
     // When outlier detection stops acting on a server, don't record that the server recovered, because
     // it may instead have gone down or disappeared.

@@ -13,7 +13,7 @@ test('the event log records each RPC command that changes something, with its ou
     join: async () => ({ contacted: 1, errors: [] }),
     forceLeave: () => Promise.reject(new Error('no such member')),
     sendUserEvent: async () => undefined,
-    keys: async () => responses,
+    runKeyOperation: async () => responses,
   } as unknown as Serf
   const config = { node: { name: 'web-1', isNamed: true, tags: {} }, event_handlers: [] }
   const backend = createRpcBackend(config, {

@@ -115,10 +115,10 @@ export function createRpcBackend(
     query: params => serf.query(params),
     coordinate: name => serf.coordinate(name),
     keys: (operation, key) => {
-      if (operation === 'list') return serf.keys(operation, key)
+      if (operation === 'list') return serf.runKeyOperation(operation, key)
       return runAndRecord(
         `keys -${operation}`,
-        () => serf.keys(operation, key),
+        () => serf.runKeyOperation(operation, key),
         ({ error }) => (error === '' ? 'done' : `failed: ${error}`),
       )
     },

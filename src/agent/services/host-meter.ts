@@ -10,7 +10,7 @@ import {
   type Supervisor,
 } from '../../host/supervisor/index.ts'
 import type { ContainerWatcher } from '../../balancer/providers/index.ts'
-import { findVersion } from '../drivers/release-version.ts'
+import { readProgramVersion } from '../drivers/release-version.ts'
 import {
   readWorkingDirectory,
   readProcessMemoryBytes,
@@ -196,7 +196,7 @@ async function measureService(
   const { directory } = usage
   return {
     ...usage,
-    ...(directory !== undefined && { version: await findVersion(directory, startedAtMs) }),
+    ...(directory !== undefined && { version: await readProgramVersion(directory, startedAtMs) }),
     startedAtMs,
     cpu: Math.max(0, usedMs / (now.atMs - before.atMs)),
     memoryBytes: readServiceMemoryBytes(

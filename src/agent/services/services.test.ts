@@ -141,9 +141,9 @@ async function host(
     allowed: parts.serf,
     overrides: { get: () => undefined },
     applications: { isTesting: () => false, isRollingBack: () => false },
-    scheduler: { localReplicasOf: () => undefined, getTrialState: () => undefined } as never,
+    scheduler: { localReplicasOf: () => undefined, getDeployTestState: () => undefined } as never,
   })
-  host.allowReplacing()
+  host.allowReplacingServices()
   return { host, supervisor: started, tags }
 }
 

@@ -16,7 +16,7 @@ import {
   sleep,
   sumOf,
 } from '../../base/tools/index.ts'
-import { logWithSentences, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
+import { createSentenceLog, type RaisedAlert, toSentence } from '../../operator/diagnostics/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import {
@@ -97,7 +97,7 @@ export async function startServices(
   const { signal, forceStop } = startupAbort
   const { state_dir, run_dir, docker } = config
   const paths = { stateDir: join(state_dir, 'services'), runDir: run_dir, dockerSocket: docker.socket }
-  const log = logWithSentences(componentLog(deps.log, 'supervisor'))
+  const log = createSentenceLog(componentLog(deps.log, 'supervisor'))
   const beforeStart = () => firewall?.update() // firewall the port before the process listens on it
   const supervisor = await startSupervisor(paths, { ...deps, log, beforeStart }, signal)
   if (firewall)
@@ -109,7 +109,8 @@ export async function startServices(
   scope.defer(async () => {
     // This only matters after a failed startup. In a normal shutdown, `Agent` has already stopped or
     // detached the services.
-    if (!startupAbort.keepsServices) await stopOrKill(supervisor, { keepAdopted: true }, forceStop)
+    if (!startupAbort.keepsServices)
+      await stopOrKillServices(supervisor, { keepAdopted: true }, forceStop)
   })
   const quota = new Quota(deps.clock, COPIED_OUTPUT, (service, count) =>
     log.warn({ service, count }, NOT_COPIED),
@@ -138,7 +139,7 @@ export async function startServices(
  * Stops the selected services, and drains them first if a `drainer` is given. If `forceStop` aborts,
  * the services are killed.
  */
-async function stopOrKill(
+async function stopOrKillServices(
   supervisor: Supervisor,
   chosen: {
     readonly owner?: 'configuration'
@@ -178,7 +179,7 @@ const BUDGET_WAIT_MS = 60_000
  * Returns how long a stopping agent waits for the disruption budget. This is at most half of
  * `drainMsMax`, so that open requests have the other half to finish.
  */
-export function computeBudgetWaitMs(drainMsMax = Number.POSITIVE_INFINITY): number {
+export function computeDisruptionBudgetWaitMs(drainMsMax = Number.POSITIVE_INFINITY): number {
   return Math.min(BUDGET_WAIT_MS, drainMsMax / 2)
 }
 
@@ -236,7 +237,7 @@ export class HostServices {
   }
 
   /** Describes how the services would change if `next` were applied. */
-  preview(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances'> {
+  previewChanges(next: readonly ServiceSpec[]): Pick<PlanReport, 'services' | 'newInstances'> {
     const { supervisor } = this.#deps
     const changes = supervisor.previewChanges('configuration', next)
     const textOf = ({ name, change }: (typeof changes)[number]) => {
@@ -254,7 +255,7 @@ export class HostServices {
       const cause = files.join(' and ') || 'its configuration has changed'
       if (isIdle && spec.scale)
         return `${name}: no replica runs here; future replicas will use the new version, because ${cause}`
-      return `${name}: replaced, because ${cause} (${replacementText(spec)})`
+      return `${name}: replaced, because ${cause} (${replacementOrderText(spec)})`
     }
     const newInstances = changes.filter(({ change }) => change !== 'gone').map(({ name }) => name)
     return { services: [...changes.map(textOf), ...this.#describeScaleChanges(next)], newInstances }
@@ -293,14 +294,14 @@ export class HostServices {
     ownTags: Readonly<Record<string, string>>,
     undo?: (reason: string) => Promise<void>,
   ): void {
-    this.assertApplicable(next, ownTags)
+    this.assertCanApplySpecs(next, ownTags)
     if (undo !== undefined) this.#watchForRollback(next, undo)
     this.#deps.tags.configure(next)
     this.#forgetDrains()
     const changes = this.#deps.supervisor.previewChanges('configuration', next)
     // Limit how long the old instances may take to stop.
     for (const { name } of changes) this.#deps.supervisor.endGracePeriods(name)
-    this.#restarts.configure(
+    this.#restarts.pullChangedImages(
       next,
       changes.map(({ name }) => name),
     )
@@ -366,7 +367,7 @@ export class HostServices {
    * Throws if `applySpecs` couldn't apply `next`.
    * @throws StateDirError, TagsTooLargeError
    */
-  assertApplicable(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
+  assertCanApplySpecs(next: readonly ServiceSpec[], ownTags: Readonly<Record<string, string>>): void {
     this.#deps.supervisor.assertPathsValid(next)
     assertTagsFit(ownTags, next)
   }
@@ -411,7 +412,7 @@ export class HostServices {
    * Returns true if a restart stops the old replica before it starts the new one, which briefly leaves
    * the cluster one replica short.
    */
-  stopsFirst(service: string): boolean {
+  stopsOldReplicaFirst(service: string): boolean {
     const spec = this.#findSpec(service)
     return (
       spec?.scale !== undefined &&
@@ -444,7 +445,7 @@ export class HostServices {
    * Counts the uploads and downloads that an application's old instances are still serving, and those
    * that were cut off.
    */
-  async countOldTransfers(application: string): Promise<OldTransfers> {
+  async countTransfersOnOldInstances(application: string): Promise<OldTransfers> {
     const { supervisor, serf } = this.#deps
     const counts = supervisor.services().flatMap(({ spec, difference, instance, endpoint }) =>
       spec.application === application && difference !== undefined && instance && endpoint
@@ -537,14 +538,14 @@ export class HostServices {
    * if a service gets requests that bypass the cluster's load balancers, for example through a service
    * registry.
    */
-  addDrain(drain: Drainer['drain']): void {
+  addDrainHook(drain: Drainer['drain']): void {
     this.#otherDrains.push(drain)
   }
 
   /**
    * Allows the supervisor to replace services that are in rotation. The supervisor drains them first.
    */
-  allowReplacing(): void {
+  allowReplacingServices(): void {
     this.#deps.supervisor.setDrainer(this.#drainer)
   }
 
@@ -577,15 +578,20 @@ export class HostServices {
     this.#drainsEndAtMs = sinceMs + drainMsMax
     const budgetWaitMs = Math.max(
       0,
-      Math.ceil(sinceMs + computeBudgetWaitMs(drainMsMax) - this.#deps.clock.nowMs()),
+      Math.ceil(sinceMs + computeDisruptionBudgetWaitMs(drainMsMax) - this.#deps.clock.nowMs()),
     )
     const draining = drain ? { drainer: this.#drainer, budgetWaitMs } : {}
     const { supervisor } = this.#deps
-    await stopOrKill(supervisor, { owner: 'configuration', keepDatabases: true }, forceStop, draining)
+    await stopOrKillServices(
+      supervisor,
+      { owner: 'configuration', keepDatabases: true },
+      forceStop,
+      draining,
+    )
     try {
       await beforeDatabases?.()
     } finally {
-      await stopOrKill(supervisor, { owner: 'configuration' }, forceStop)
+      await stopOrKillServices(supervisor, { owner: 'configuration' }, forceStop)
     }
   }
 }
@@ -628,7 +634,7 @@ function removalText(
   return isAdopted ? 'becomes a replica that is scaled across the cluster' : 'drained and stopped'
 }
 
-function replacementText(next: ServiceSpec): string {
+function replacementOrderText(next: ServiceSpec): string {
   if (canStartBeforeOldStops(next)) return 'the new instance starts first'
   if (next.ownsData === true) return 'the old instance stops first: two instances cannot share a volume'
   if (next.port === undefined && next.image === undefined) return 'the old instance stops first'
@@ -657,7 +663,7 @@ const SETTLE_MS = 3_000
  * services have started. If any adopted service is in rotation, also waits several seconds for a load
  * balancer to appear in the cluster, because the load balancer has to drain that service.
  */
-export function allowReplacingWhenSafe(
+export function allowServiceReplacementWhenSafe(
   { join }: AgentConfig['cluster'],
   services: HostServices,
   deps: Pick<HostServicesDeps, 'supervisor' | 'serf' | 'clock'>,
@@ -669,7 +675,7 @@ export function allowReplacingWhenSafe(
     await waitForServicesToStart(supervisor, signal)
     const isInRotation = supervisor.services().some(({ adopted, endpoint }) => adopted && endpoint)
     if (isInRotation) await waitForCluster(deps, waitMs, signal)
-    if (!signal.aborted) services.allowReplacing()
+    if (!signal.aborted) services.allowReplacingServices()
   })
 }
 

@@ -4,7 +4,7 @@
  */
 import { collectStrings } from '../file/file.ts'
 import {
-  findKnownBackend,
+  findKnownBackingService,
   type ComposeService,
   type ComposeModel,
   unescapeDollars,
@@ -12,7 +12,7 @@ import {
 import type { DraftConfig, Question } from './draft.ts'
 import type { Project } from './project.ts'
 import {
-  askValue,
+  askForVariableValue,
   buildProductionEnv,
   escapeDollarSigns,
   EXAMPLE_FILE,
@@ -87,7 +87,7 @@ export async function buildComposeEnvFile(
   // Append the original environment files for Compose to parse, because their values can refer to the
   // values above. Overridden variables and `COMPOSE_` settings are disabled by renaming them.
   const others = draft.client.files
-    .text(...draft.client.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
+    .readText(...draft.client.files.list().filter(file => EXAMPLE_FILE.test(file)), '.env')
     .replace(/(?<!\$\{)\b\w+(?=\s*[=:])/g, name =>
       overrides.has(name) || name.startsWith('COMPOSE_') ? `UNUSED_${name}` : name,
     )
@@ -224,7 +224,7 @@ async function choosePasswords(
     const sides = new Set(
       uses
         .filter(use => use.password === password)
-        .map(use => findKnownBackend(services[use.service] ?? {}) === undefined),
+        .map(use => findKnownBackingService(services[use.service] ?? {}) === undefined),
     )
     const isElsewhere =
       ['-p', '-P ', '=', 'pass ', 'password ', '-a '].some(before =>
@@ -299,7 +299,7 @@ export async function resolveComposeSecret(
 ): Promise<string> {
   const { file = '', environment = '' } = secrets?.[name] ?? {}
   const variable = readEnvFileVariables(project, '.env', draft)[environment]
-  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.text(file))
+  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.readText(file))
   if (value !== '' && (variable?.isPrivate ?? !draft.client.isTracked(file)))
     return draft.storeSecret(name, value)
   const users = Object.values(services).filter(keys =>
@@ -312,5 +312,5 @@ export async function resolveComposeSecret(
       (await draft.ask(buildNewPasswordQuestion(`the secret ${name}`, false))) === 'yes'
     return isNew ? draft.generateSecret(name) : draft.storeSecret(name, value)
   }
-  return askValue(isSecret(name, '') ? name : `${name}_secret`, '', draft)
+  return askForVariableValue(isSecret(name, '') ? name : `${name}_secret`, '', draft)
 }

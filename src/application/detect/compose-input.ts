@@ -31,7 +31,7 @@ interface Source {
  * @throws UsageError if the file is invalid, or would make Compose read another file.
  */
 export function copyComposeFile(project: Project, name: string, omittedKey?: string): ComposeFile {
-  const documents = parseAllDocuments(project.text(name), { schema: 'failsafe' })
+  const documents = parseAllDocuments(project.readText(name), { schema: 'failsafe' })
   const lines = documents.map(document => {
     const [error] = document.errors
     if (error) throw new UsageError(`${name} is not valid YAML: ${error.message.split(':\n')[0]}`)

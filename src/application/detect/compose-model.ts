@@ -76,7 +76,7 @@ const BACKENDS: readonly { image: RegExp; port: number; directory?: string }[] =
  * Returns the entry in `BACKENDS` for the service's image, or undefined if the image isn't a known
  * database, cache or queue.
  */
-export function findKnownBackend({
+export function findKnownBackingService({
   image = '',
 }: ComposeService): (typeof BACKENDS)[number] | undefined {
   return BACKENDS.find(backend => backend.image.test(image.replace(/.*\/|@.*/g, '')))

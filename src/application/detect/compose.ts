@@ -16,7 +16,7 @@ import {
 } from './compose-env.ts'
 import { copyComposeFile } from './compose-input.ts'
 import {
-  findKnownBackend,
+  findKnownBackingService,
   type ComposeService,
   type ComposeModel,
   type Mount,
@@ -60,10 +60,14 @@ interface ServiceConversion {
 
 /**
  * Returns each combination of Compose files that defines an application.
- * @param isNeeded True if the repository has nothing else that could be deployed. Files that only
+ * @param hasNoOtherSource True if the repository has nothing else that could be deployed. Files that only
  *   define databases or development tools are then returned too.
  */
-export async function findComposeSources(project: Project, isNeeded: boolean, draft: DraftConfig) {
+export async function findComposeSources(
+  project: Project,
+  hasNoOtherSource: boolean,
+  draft: DraftConfig,
+) {
   const all = project
     .list()
     .filter(name => /^(docker-)?compose([.-][\w.-]+)?\.ya?ml$/.test(name) && !project.isLink(name))
@@ -87,13 +91,13 @@ export async function findComposeSources(project: Project, isNeeded: boolean, dr
       const isForDevelopment =
         /dev|local|test|\bci\b/.test(name) || services.some(keys => isDevelopmentService(keys, project))
       if (
-        isNeeded ||
-        services.some(keys => !findKnownBackend(keys) && !DEV_TOOL_IMAGES.test(keys.image ?? ''))
+        hasNoOtherSource ||
+        services.some(keys => !findKnownBackingService(keys) && !DEV_TOOL_IMAGES.test(keys.image ?? ''))
       )
         sources.push({ files, label, builds, isForDevelopment })
       else draft.notes.add(`${name} is not used, because it defines no application.`)
     } catch (cause) {
-      if (isNeeded && name === (base ?? all[0])) throw cause
+      if (hasNoOtherSource && name === (base ?? all[0])) throw cause
       draft.notes.add(`${name} is not used, because ${messageOf(cause)}`)
     }
   // Compose always merges the override file into the base file. The base file alone is therefore only
@@ -120,8 +124,9 @@ function mountsSourceCode({ source = '' }: Mount, project: Project): boolean {
   return (
     source.startsWith('.') &&
     (/^\.$|\/(src|app)$/.test(source) ||
-      project.in(source).findFirstExisting('Dockerfile', 'package.json', 'requirements.txt') !==
-        undefined)
+      project
+        .forDirectory(source)
+        .findFirstExisting('Dockerfile', 'package.json', 'requirements.txt') !== undefined)
   )
 }
 
@@ -273,7 +278,7 @@ async function convertSettings(
     ),
   ]
   if (collectStrings(links).some(link => link.includes(':'))) unread.push('links')
-  await reportUnreadKeys(unread, reading)
+  await reportUnsupportedKeys(unread, reading)
   if (listServiceAliases(name, keys).length > 0)
     draft.notes.add(
       `The other services must use the name ${name}, because they can't reach it as ${joinNames([...new Set(listServiceAliases(name, keys))])}.`,
@@ -351,7 +356,7 @@ async function convertSettings(
   }
 }
 
-async function reportUnreadKeys(
+async function reportUnsupportedKeys(
   unread: readonly string[],
   { name, draft }: ServiceConversion,
 ): Promise<void> {
@@ -397,7 +402,7 @@ async function convertVolumesAndSecrets(
   // Compose also preserves the volumes that the image declares. Give each of them a name, so that it is
   // backed up.
   const { volumes: imageVolumes, config } = await inspectServiceImage(reading)
-  const { directory } = findKnownBackend(keys) ?? {}
+  const { directory } = findKnownBackingService(keys) ?? {}
   const lacksVolume =
     imageVolumes.length === 0 && volumes.every(volume => parseMount(volume).isReadOnly)
   const directories = lacksVolume && directory !== undefined ? [directory] : [...imageVolumes]
@@ -412,7 +417,7 @@ async function convertVolumesAndSecrets(
 
 function inspectServiceImage({ keys: { image, build }, project, draft }: ServiceConversion) {
   return inspectDockerfile(
-    build ? project.text(resolveDockerfilePath(build)) : `FROM ${image}`,
+    build ? project.readText(resolveDockerfilePath(build)) : `FROM ${image}`,
     build?.target,
     draft,
   )
@@ -531,7 +536,9 @@ async function configureNetworking(
   readings: readonly ServiceConversion[],
   draft: DraftConfig,
 ): Promise<void> {
-  const candidates = await listWebEndpoints(readings.filter(({ keys }) => !findKnownBackend(keys)))
+  const candidates = await listWebEndpoints(
+    readings.filter(({ keys }) => !findKnownBackingService(keys)),
+  )
   const answer = await draft.ask(
     {
       text: `Which service should handle requests for your domain? ${candidates.length > 1 ? `The candidates in the Compose file are ${joinNames(candidates)}. ` : ''}Enter SERVICE:PORT, or "none".`,
@@ -544,7 +551,7 @@ async function configureNetworking(
     },
     candidates.length !== 1 ||
       readings.some(
-        ({ keys }) => !findKnownBackend(keys) && keys.ports?.some(({ host_ip }) => host_ip),
+        ({ keys }) => !findKnownBackingService(keys) && keys.ports?.some(({ host_ip }) => host_ip),
       ),
   )
   for (const { name, keys } of readings) {
@@ -552,7 +559,7 @@ async function configureNetworking(
     const endpoint = [answer, ...candidates].find(each => each.startsWith(`${name}:`))
     const domains =
       endpoint === answer ? [draft.site.domain] : endpoint && (await askDomains(name, '', draft))
-    service['port'] = domains ? Number(endpoint?.split(':')[1]) : findKnownBackend(keys)?.port
+    service['port'] = domains ? Number(endpoint?.split(':')[1]) : findKnownBackingService(keys)?.port
     if (domains)
       Object.assign(service, { domains }, !service['healthcheck'] && { ready: { tcp: true } })
     if (domains && Object.keys(keys.labels ?? {}).some(key => /auth|(allow|white)list/i.test(key)))
@@ -561,7 +568,8 @@ async function configureNetworking(
       )
     const others = (keys.ports ?? [])
       .filter(
-        ({ target }) => `${name}:${target}` !== endpoint && target !== 443 && !findKnownBackend(keys),
+        ({ target }) =>
+          `${name}:${target}` !== endpoint && target !== 443 && !findKnownBackingService(keys),
       )
       .map(
         ({ target, published = target, protocol }) =>

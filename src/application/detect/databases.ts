@@ -5,7 +5,7 @@
 import type { DraftConfig } from './draft.ts'
 import type { DatabaseKind, DetectedApp } from './plan.ts'
 import { go, ruby } from './languages.ts'
-import { askValue, isRemote, type Variables } from './variables.ts'
+import { askForVariableValue, pointsToRemoteServer, type Variables } from './variables.ts'
 
 const CHOICES: Record<DatabaseKind, string> = {
   postgres: 'A new PostgreSQL database, which Muster runs and backs up',
@@ -102,7 +102,7 @@ export async function chooseDatabase(
     ['URL', 'TYPE'].includes(findDatabaseField(name) ?? '') ? variable : [],
   )
   const isElsewhere = Object.entries(variables).some(
-    ([name, variable]) => isAddressVariable(name) && isRemote(variable),
+    ([name, variable]) => isAddressVariable(name) && pointsToRemoteServer(variable),
   )
   const declared = new Set(
     [plan.database ?? [], ...named.map(({ value }) => value), ...listHerokuAddons(part)]
@@ -171,13 +171,13 @@ export async function addDatabase(
   const env: Record<string, string> = {}
   const databaseVariables = selectDatabaseVariables(kind, variables)
   for (const [name, { value, isPrivate }] of kind === 'none' ? [] : databaseVariables)
-    if (kind === 'elsewhere' && !isPrivate) env[name] = await askValue(name, '', draft)
+    if (kind === 'elsewhere' && !isPrivate) env[name] = await askForVariableValue(name, '', draft)
     else if (
       kind !== 'elsewhere' &&
       findDatabaseField(name) === 'TYPE' &&
       detectDatabaseKind(value) !== kind
     )
-      env[name] = await askValue(name, kind.replace('file', 'sqlite'), draft)
+      env[name] = await askForVariableValue(name, kind.replace('file', 'sqlite'), draft)
   for (const [name, { value }] of kind === 'file' ? databaseVariables : [])
     if (value === '' && /PASS|USER/.test(name)) env[name] = ''
   if (kind !== 'postgres' && kind !== 'mysql') return env
@@ -279,7 +279,9 @@ export async function addRedis(
     part.libraries.some(name => /^(bullmq|bull|sidekiq|rq|celery)$/.test(name)) ||
     all.some(([, { value }]) => value === 'redis')
   if (!isNeeded && !part.libraries.some(name => name.endsWith('redis'))) return {}
-  const isElsewhere = all.some(([name, variable]) => /REDIS|BROKER/.test(name) && isRemote(variable))
+  const isElsewhere = all.some(
+    ([name, variable]) => /REDIS|BROKER/.test(name) && pointsToRemoteServer(variable),
+  )
   const isOff = all.some(
     ([name, { value }]) => /REDIS/.test(name) && /ENABLE|USE_/.test(name) && /^(false|0)$/i.test(value),
   )
@@ -326,7 +328,7 @@ export async function addRedis(
 
 /** Returns the names of the add-ons in Heroku's `app.json`. */
 export function listHerokuAddons({ project }: DetectedApp): string[] {
-  const { addons } = project.json<{ addons: (string | { plan?: string } | null)[] }>('app.json')
+  const { addons } = project.readJson<{ addons: (string | { plan?: string } | null)[] }>('app.json')
   return Array.isArray(addons)
     ? addons.map(addon => (typeof addon === 'string' ? addon : String(addon?.plan)))
     : []

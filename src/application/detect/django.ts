@@ -18,9 +18,9 @@ const DEPLOY_CHECK_COMMAND =
 
 export function planDjango(project: Project): Plan | undefined {
   const [manage] = project.findPaths(/^([\w-]+\/)?manage\.py$/)
-  if (manage === undefined || !/django/i.test(project.text(manage))) return undefined
+  if (manage === undefined || !/django/i.test(project.readText(manage))) return undefined
   const directory = posix.dirname(manage)
-  const code = project.in(directory)
+  const code = project.forDirectory(directory)
   const [wsgi = 'wsgi.py'] = code.findPaths(/(^|\/)wsgi\.py$/)
   const module = wsgi.replace(/\.py$/, '').replaceAll('/', '.')
   const libraries = python.libraries(project)
@@ -65,9 +65,9 @@ async function addProductionSettings(
   { database, env }: AppRequirements,
   draft: DraftConfig,
 ): Promise<void> {
-  const code = project.in(directory)
+  const code = project.forDirectory(directory)
   const named = /DJANGO_SETTINGS_MODULE["'\]]+\s*[,=]\s*["']([\w.]+)/.exec(
-    code.text(wsgi, 'manage.py'),
+    code.readText(wsgi, 'manage.py'),
   )?.[1]
   const others = code
     .findPaths(named ? /settings[/_]prod\w*\.py$/ : /(^|\/)settings([/_](prod\w*|base))?\.py$/)

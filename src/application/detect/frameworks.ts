@@ -77,15 +77,15 @@ const FRAMEWORKS: readonly Framework[] = [
     plan(project) {
       const gems = ruby.libraries(project)
       const hasAssets = project.has('app/assets')
-      const production = /^production:[^]*/m.exec(project.text('config/database.yml'))?.[0] ?? ''
+      const production = /^production:[^]*/m.exec(project.readText('config/database.yml'))?.[0] ?? ''
       const files = [...production.matchAll(/^\s*database:\s*(\S+\.sqlite3)/gm)].map(
         ([, path = '']) => path,
       )
       const hasUploads =
-        project.text('db/schema.rb').includes('active_storage') ||
+        project.readText('db/schema.rb').includes('active_storage') ||
         project.findPaths(/^db\/migrate\/.*active_storage/).length > 0
       const database = detectDatabaseKind(
-        /^\s*adapter:\s*(\w+)/m.exec(production + project.text('config/database.yml'))?.[1] ?? '',
+        /^\s*adapter:\s*(\w+)/m.exec(production + project.readText('config/database.yml'))?.[1] ?? '',
       )
       const more = [...production.matchAll(/^ {2}(cache|queue|cable):/gm)].map(([, name = '']) => [
         `${name.toUpperCase()}_DATABASE_URL`,
@@ -99,7 +99,7 @@ const FRAMEWORKS: readonly Framework[] = [
         web: {
           command: 'bundle exec puma --bind tcp://0.0.0.0:$PORT',
           assets: hasAssets ? 'public/assets' : undefined,
-          ...(project.text('config/routes.rb').includes('rails/health')
+          ...(project.readText('config/routes.rb').includes('rails/health')
             ? { ready: { http: '/up' } }
             : TCP_READINESS),
         },
@@ -143,7 +143,7 @@ const FRAMEWORKS: readonly Framework[] = [
         web: {
           php: 'public',
           assets: bundles ? 'public/build/assets' : undefined,
-          ready: project.text('bootstrap/app.php').includes("'/up'") ? { http: '/up' } : undefined,
+          ready: project.readText('bootstrap/app.php').includes("'/up'") ? { http: '/up' } : undefined,
         },
         // Without `--force`, Laravel asks for confirmation before it creates the SQLite file.
         migration: 'php artisan migrate --force',
@@ -158,7 +158,7 @@ const FRAMEWORKS: readonly Framework[] = [
         publicData: ['storage/app/public'],
         workers: {
           queue:
-            /^QUEUE_CONNECTION=(?!sync)/m.test(project.text('.env.example')) &&
+            /^QUEUE_CONNECTION=(?!sync)/m.test(project.readText('.env.example')) &&
             'php artisan queue:work',
         },
       }
@@ -205,7 +205,7 @@ const FRAMEWORKS: readonly Framework[] = [
     plan(project, site) {
       const mainsIn = (directory: string) =>
         project
-          .in(directory)
+          .forDirectory(directory)
           .searchSourceFiles(/^func main\(\)/m)
           .map(({ file }) => posix.join(directory, posix.dirname(file)))
       const directories = [...new Set(['.', 'example', 'examples'].flatMap(mainsIn))]
@@ -216,7 +216,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const libraries = go.libraries(project)
       const hasOptions =
         libraries.some(name => /^(cobra|cli|kong|pflag|pocketbase)$/.test(name)) ||
-        project.in(main).searchSourceFiles(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
+        project.forDirectory(main).searchSourceFiles(/\bflag\.Parse\(|\bos\.Args\b/).length > 0
       return {
         // A Procfile refers to each program by Go's default name for it, so if there is a Procfile,
         // build all programs under their default names.
@@ -339,8 +339,9 @@ const FRAMEWORKS: readonly Framework[] = [
         options?: { outputPath?: string | { base?: string; browser?: string }; ssr?: unknown }
       }
       const all = Object.entries(
-        project.json<{ projects: Record<string, { architect?: { build?: Build } }> }>('angular.json')
-          .projects ?? {},
+        project.readJson<{ projects: Record<string, { architect?: { build?: Build } }> }>(
+          'angular.json',
+        ).projects ?? {},
       )
       const [name, settings] = all[0] ?? []
       const { builder = '', options: { outputPath = {}, ssr } = {} } = settings?.architect?.build ?? {}
@@ -443,7 +444,7 @@ const FRAMEWORKS: readonly Framework[] = [
  * Detects the framework in a directory, using the first entry of `FRAMEWORKS` that matches. Returns
  * undefined if none does.
  */
-export function detectPart(
+export function detectApp(
   project: Project,
   site: Site,
   isWanted: (row: Framework) => boolean = () => true,
@@ -463,7 +464,7 @@ export function detectPart(
  * Returns a placeholder for a project that Muster doesn't recognize, so that the user is asked for its
  * build and start commands.
  */
-export function createUnknownPart(project: Project): DetectedApp {
+export function createUnrecognizedApp(project: Project): DetectedApp {
   const plan: Plan = {
     web: { command: '', ...TCP_READINESS },
     choosesPort: true,
@@ -522,7 +523,7 @@ function planWordPressData(project: Project, root: string): Partial<Plan> {
 }
 
 function readToolConfig(project: Project, tool: string): string {
-  return project.text(
+  return project.readText(
     ...['js', 'mjs', 'ts', 'mts', 'cjs'].map(extension => `${tool}.config.${extension}`),
   )
 }
@@ -537,7 +538,7 @@ function planNodeApplication(project: Project, web: Service): Plan {
     const script = names.find(name => scripts[name] && !/\b(dev|reset|drop)\b/.test(scripts[name]))
     return script && scriptCommand(project, script)
   }
-  const schema = project.text(...project.findPaths(/\.prisma$/))
+  const schema = project.readText(...project.findPaths(/\.prisma$/))
   const hasPrisma = schema !== '' && node.libraries(project).includes('prisma')
   const prismaMigration = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
   return {

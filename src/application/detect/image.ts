@@ -7,7 +7,7 @@ import { isWithin } from '../../host/volumes/index.ts'
 import { type DraftConfig, type ImageConfig, type Service, unlessEmpty } from './draft.ts'
 import type { DetectedApp } from './plan.ts'
 import { python } from './languages.ts'
-import { limitReplicas, askMigrationCommand, resolveDatabaseEnvAndData } from './needs.ts'
+import { limitReplicasIfStateful, askMigrationCommand, resolveDatabaseEnvAndData } from './needs.ts'
 import { addWorkers, DATA_COMMENT, readProcfile } from './repository-parts.ts'
 import { extractInstructions } from './project.ts'
 
@@ -60,7 +60,7 @@ export async function addDockerfileService(
   draft: DraftConfig,
 ): Promise<void> {
   const { project, plan } = part
-  const text = project.root.text(dockerfile)
+  const text = project.root.readText(dockerfile)
   const { ports, volumes: declared, config } = await inspectDockerfile(text, undefined, draft)
   const web: Service = { build: { dockerfile } }
   draft.addService('web', web)
@@ -108,7 +108,7 @@ export async function addDockerfileService(
     'pre_deploy',
     plan.check && "This command first checks the framework's settings, and fails if they are unsafe.",
   )
-  if (plan.check && !migration?.includes(plan.check)) await draft.warn(describeUncheckedSettings(part))
+  if (plan.check && !migration?.includes(plan.check)) await draft.warn(debugModeWarning(part))
   const hasOnlyEntrypoint = /^\s*ENTRYPOINT\b/im.test(text) && !/^\s*CMD\b/im.test(text)
   Object.assign(web, {
     command: /^\s*(CMD|ENTRYPOINT)\b/im.test(text) ? undefined : wrapInShellIfNeeded(command),
@@ -119,7 +119,7 @@ export async function addDockerfileService(
     volumes,
   })
   draft.comment('web', 'volumes', DATA_COMMENT)
-  if (volumes === undefined) limitReplicas('web', part, needs.database, draft)
+  if (volumes === undefined) limitReplicasIfStateful('web', part, needs.database, draft)
   web['env'] = env
   const workerOf = (line: string) => ({
     build: { dockerfile },
@@ -161,7 +161,7 @@ async function chooseVolumeDirectories(
   return [...directories]
 }
 
-export function describeUncheckedSettings({ name, plan }: DetectedApp): string {
+export function debugModeWarning({ name, plan }: DetectedApp): string {
   return `DEBUG may be on in this ${name} image. To check its settings at every deploy, use this pre_deploy command: ${plan.check}`
 }
 

@@ -73,7 +73,7 @@ export function scriptCommand(project: Project, script: string): string {
  * workspace.
  */
 export function findWorkspaceRoot({ root }: Project): Project | undefined {
-  return /^packages:/m.test(root.text('pnpm-workspace.yaml')) || 'workspaces' in root.manifest
+  return /^packages:/m.test(root.readText('pnpm-workspace.yaml')) || 'workspaces' in root.manifest
     ? root
     : undefined
 }
@@ -90,7 +90,7 @@ export function listWorkspaceBuilds(project: Project): Project[] {
   const unvisited = new Map(
     root
       .findPaths(/\/package\.json$/)
-      .map(path => root.in(posix.dirname(path)))
+      .map(path => root.forDirectory(posix.dirname(path)))
       .map(each => [each.manifest.name, each]),
   )
   const withDependencies = (own: Project): Project[] => {
@@ -114,9 +114,8 @@ function isModernYarn(range: string): boolean {
  * as one left over from a switch to another package manager.
  */
 function isNpmLockCurrent(project: Project): boolean {
-  const locked = project.json<{ packages: Record<string, Manifest> }>('package-lock.json').packages?.[
-    ''
-  ]
+  const locked = project.readJson<{ packages: Record<string, Manifest> }>('package-lock.json')
+    .packages?.['']
   const wanted = ({ dependencies, devDependencies }: Manifest) => ({
     ...dependencies,
     ...devDependencies,
@@ -132,7 +131,7 @@ export const python: Language = {
   libraries: project =>
     [
       ...project
-        .text(
+        .readText(
           ...REQUIREMENTS,
           'requirements/base.txt',
           'requirements/common.txt',
@@ -172,7 +171,7 @@ export const python: Language = {
       .join(' && ')
   },
   packages: project =>
-    /\bgit(\+| =)/.test(project.text(...REQUIREMENTS, 'pyproject.toml')) ? ['git'] : [],
+    /\bgit(\+| =)/.test(project.readText(...REQUIREMENTS, 'pyproject.toml')) ? ['git'] : [],
   native: {
     psycopg2: [...PYTHON_C, 'libpq-dev'],
     psycopg: ['libpq5'],
@@ -204,7 +203,7 @@ export const ruby: Language = {
   runtime: 'ruby',
   isUsed: project => project.has('Gemfile'),
   libraries: project =>
-    [...project.text('Gemfile').matchAll(/^\s*gem\s+["']([\w-]+)/gm)].map(([, name = '']) => name),
+    [...project.readText('Gemfile').matchAll(/^\s*gem\s+["']([\w-]+)/gm)].map(([, name = '']) => name),
   install: () => 'bundle install',
   packages: () => ['build-essential', 'libyaml-dev', 'libssl-dev', 'git'],
   native: {
@@ -220,7 +219,8 @@ export const ruby: Language = {
 export const php: Language = {
   isUsed: project =>
     project.has('composer.json') || project.findPaths(/^[^/]+\.php$|^[^/]+\/index\.php$/).length > 0,
-  libraries: project => Object.keys(project.json<{ require: object }>('composer.json').require ?? {}),
+  libraries: project =>
+    Object.keys(project.readJson<{ require: object }>('composer.json').require ?? {}),
   install: project =>
     project.has('composer.json')
       ? 'composer install --no-dev --no-interaction --optimize-autoloader'
@@ -238,13 +238,13 @@ export const go: Language = {
   runtime: 'go',
   isUsed: project => project.findFirstExisting('go.mod', 'go.work') !== undefined,
   libraries: project =>
-    [...project.text('go.mod').matchAll(/([\w-]+)(?:\/v\d+)? v\d[^/\n]*$/gm)].map(
+    [...project.readText('go.mod').matchAll(/([\w-]+)(?:\/v\d+)? v\d[^/\n]*$/gm)].map(
       ([, name = '']) => name,
     ),
   install: () => undefined,
   inProcfile: command => `env PATH="$PWD/bin:$PATH" ${command}`,
   // Without a C compiler, go-sqlite3 still builds, but fails when it is first used.
-  packages: project => (project.text('go.mod').includes('go-sqlite3') ? ['build-essential'] : []),
+  packages: project => (project.readText('go.mod').includes('go-sqlite3') ? ['build-essential'] : []),
   native: {},
 }
 
@@ -254,7 +254,7 @@ export const java: Language = {
   libraries: project =>
     [
       ...project
-        .text('pom.xml')
+        .readText('pom.xml')
         .replace(/<!--[^]*?-->/g, '')
         .matchAll(/<artifactId>([\w.-]+)<\/artifactId>(?!\s*<scope>test)/g),
     ].map(([, name = '']) => name),

@@ -62,7 +62,8 @@ export async function resolveDatabaseEnvAndData(
   for (const [name, value] of Object.entries(imageEnv ?? {}))
     if (name in variables || (isSecret(name, value) && !/GPG/.test(name))) variables[name] = { value }
 
-  const key = plan.keyFile && draft.client.files.in(project.path).text(plan.keyFile.path).trim()
+  const key =
+    plan.keyFile && draft.client.files.forDirectory(project.path).readText(plan.keyFile.path).trim()
   if (plan.keyFile && key) {
     const { path, variable } = plan.keyFile
     variables[variable] = { value: key, isPrivate: true }
@@ -222,7 +223,8 @@ function chooseSqliteScheme(libraries: readonly string[]): string {
  */
 function containsSourceCode(project: Project, directory: string): boolean {
   return (
-    project.in(directory).findPaths(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/).length > 0
+    project.forDirectory(directory).findPaths(/\.([cm]?[jt]sx?|py|php|go|rb|sql|prisma|html|css)$/)
+      .length > 0
   )
 }
 
@@ -232,7 +234,7 @@ function containsSourceCode(project: Project, directory: string): boolean {
  * merged afterwards. A service that keeps other state, such as sessions in memory, is limited to one
  * replica.
  */
-export function limitReplicas(
+export function limitReplicasIfStateful(
   name: string,
   part: DetectedApp,
   database: DatabaseKind,

@@ -66,7 +66,7 @@ export class Project {
     this.path = path
   }
 
-  in(directory: string): Project {
+  forDirectory(directory: string): Project {
     return new Project(this.#files, posix.join(this.path, directory))
   }
 
@@ -93,11 +93,13 @@ export class Project {
    */
   findNearestDirectoryWith(...names: string[]): Project | undefined {
     if (this.findFirstExisting(...names) !== undefined) return this
-    return /^[./]/.test(this.path) ? undefined : this.in('..').findNearestDirectoryWith(...names)
+    return /^[./]/.test(this.path)
+      ? undefined
+      : this.forDirectory('..').findNearestDirectoryWith(...names)
   }
 
   /** Returns the contents of the given files, joined by newlines. Missing files are skipped. */
-  text(...names: string[]): string {
+  readText(...names: string[]): string {
     const read = (name: string) => {
       const stats = this.#stats(name)
       if (!stats?.isFile() || stats.size > BYTES_MAX.any) return []
@@ -112,9 +114,9 @@ export class Project {
    * Parses a JSON file, or returns an empty object if the file is missing.
    * @throws UsageError if the file isn't valid JSON.
    */
-  json<T extends object>(name: string): Partial<T> {
+  readJson<T extends object>(name: string): Partial<T> {
     try {
-      return JSON.parse(this.text(name) || '{}') ?? {}
+      return JSON.parse(this.readText(name) || '{}') ?? {}
     } catch (failure) {
       throw new UsageError(`${posix.join(this.path, name)} is not valid JSON: ${messageOf(failure)}`)
     }
@@ -142,13 +144,14 @@ export class Project {
    */
   searchSourceFiles(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
     return this.findPaths(SOURCE).flatMap(file => {
-      const match = Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.text(file))
+      const match =
+        Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.readText(file))
       return match ? { file, match } : []
     })
   }
 
   get manifest(): Manifest {
-    return this.json<Manifest>('package.json')
+    return this.readJson<Manifest>('package.json')
   }
 
   /**
@@ -159,11 +162,11 @@ export class Project {
     const files = ['.nvmrc', '.node-version']
     const own = this.findNearestDirectoryWith(...files)
     const name = own?.findFirstExisting(...files) ?? ''
-    const pinned = /^\s*([^#\s]+)/m.exec(own?.text(name) ?? '')?.[1]
+    const pinned = /^\s*([^#\s]+)/m.exec(own?.readText(name) ?? '')?.[1]
     if (own && pinned) return { from: posix.join(own.path, name), range: pinned }
     const range = this.manifest.engines?.['node']
     if (typeof range === 'string') return { from: posix.join(this.path, 'package.json'), range }
-    return /^[./]/.test(this.path) ? undefined : this.in('..').nodeVersion()
+    return /^[./]/.test(this.path) ? undefined : this.forDirectory('..').nodeVersion()
   }
 
   /**
@@ -189,7 +192,7 @@ export class Project {
       name,
       locked,
       from: posix.join(directory.path, file),
-      range: inferVersionFromLockFile(name, directory.text(file)),
+      range: inferVersionFromLockFile(name, directory.readText(file)),
     }
   }
 

@@ -8,10 +8,10 @@ import { APPLICATION_FILE, readApplication } from '../file/file.ts'
 import { withSecrets } from '../release/secrets.ts'
 import { addComposeServices, findComposeSources, DEV_SERVER_COMMAND } from './compose.ts'
 import type { DraftConfig } from './draft.ts'
-import { createUnknownPart } from './frameworks.ts'
-import { addDockerfileService, describeUncheckedSettings } from './image.ts'
+import { createUnrecognizedApp } from './frameworks.ts'
+import { addDockerfileService, debugModeWarning } from './image.ts'
 import { html } from './languages.ts'
-import { addParts, findParts } from './repository-parts.ts'
+import { addDetectedApps, detectRepositoryParts } from './repository-parts.ts'
 import type { DetectedApp } from './plan.ts'
 import { extractInstructions, type Project } from './project.ts'
 
@@ -46,10 +46,10 @@ export async function proposeApplication(
   draft: DraftConfig,
   kind?: SourceKind,
 ): Promise<void> {
-  const parts = findParts(project, draft)
+  const parts = detectRepositoryParts(project, draft)
   const hasCode = parts.some(part => part.language !== html || !part.isGeneric)
   const needsCompose = kind ? kind === 'compose' : !hasCode && !project.has('Dockerfile')
-  const all = await listSources(project, parts, needsCompose, draft)
+  const all = await listWaysToRun(project, parts, needsCompose, draft)
   const isUsable = (source: Source) =>
     source.kind === 'code' ? hasCode || all.length === 1 : !hasCode || draft.client.docker !== undefined
   const isKnown = parts.some(part => !part.isGeneric)
@@ -81,13 +81,13 @@ export async function proposeApplication(
   for (const name of project.list().filter(each => OTHER_TOOLS_CONFIG_FILE.test(each)))
     draft.notes.add(`Not used: ${name}.`)
   for (const name of chosen.kind === 'code' ? project.findPaths(/(^|\/)cron(tab|jobs)$/) : [])
-    if (project.text(name))
+    if (project.readText(name))
       draft.notes.add(
         `The cron jobs in ${name} won't run until you add a service with a "schedule" for each.`,
       )
   await chosen.add()
   for (const part of parts)
-    if (chosen.builds && part.plan.check) await draft.warn(describeUncheckedSettings(part))
+    if (chosen.builds && part.plan.check) await draft.warn(debugModeWarning(part))
   if (draft.site.hasSubdomains) await addSubdomains(project, draft)
   recordDraftProblems(draft)
 }
@@ -102,7 +102,7 @@ async function addSubdomains(project: Project, draft: DraftConfig): Promise<void
   const hook = await draft.ask({
     text: `A certificate for *.${hostname} needs a TXT record in DNS. Which script in this repository sets that record? Muster calls the script the same way as the "exec" provider in lego does.`,
     default: 'dns-hook.sh',
-    check: path => (project.text(path) === '' ? 'There is no such file' : undefined),
+    check: path => (project.readText(path) === '' ? 'There is no such file' : undefined),
   })
   draft.dnsHook = hook.includes('/') ? hook : `./${hook}`
 }
@@ -130,13 +130,13 @@ function recordDraftProblems(draft: DraftConfig): void {
   }
 }
 
-async function listSources(
+async function listWaysToRun(
   project: Project,
   parts: readonly DetectedApp[],
   needsCompose: boolean,
   draft: DraftConfig,
 ): Promise<Source[]> {
-  const server = parts.find(({ plan }) => !('static' in plan.web)) ?? createUnknownPart(project)
+  const server = parts.find(({ plan }) => !('static' in plan.web)) ?? createUnrecognizedApp(project)
   const dockerfiles = project.list().filter(name => /^Dockerfile([.-](?!.*ignore)[\w.-]+)?$/.test(name))
   const composed = await findComposeSources(project, needsCompose, draft)
   return [
@@ -156,7 +156,7 @@ async function listSources(
       kind: 'code',
       label: `The code, without Docker: ${[...new Set(parts.map(({ name }) => name))].join(', ')}`,
       flaw: undefined,
-      add: () => addParts(parts, draft),
+      add: () => addDetectedApps(parts, draft),
     },
   ]
 }
@@ -166,7 +166,7 @@ async function listSources(
  * found.
  */
 function findDockerfileProblem(project: Project, dockerfile: string): string | undefined {
-  const text = project.text(dockerfile)
+  const text = project.readText(dockerfile)
   if (
     /dev|test/.test(dockerfile) ||
     DEV_SERVER_COMMAND.test(extractInstructions(text, 'CMD').at(-1) ?? '')

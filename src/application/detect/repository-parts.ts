@@ -7,7 +7,7 @@ import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
 import { collectStrings } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
 import { type DraftConfig, type Service, unlessEmpty, splitAnswer } from './draft.ts'
-import { detectPart, createUnknownPart } from './frameworks.ts'
+import { detectApp, createUnrecognizedApp } from './frameworks.ts'
 import {
   html,
   type Language,
@@ -20,7 +20,7 @@ import {
 } from './languages.ts'
 import {
   readDeclaredVariables,
-  limitReplicas,
+  limitReplicasIfStateful,
   askMigrationCommand,
   resolveDatabaseEnvAndData,
 } from './needs.ts'
@@ -66,19 +66,22 @@ const FIXED_PORT = /(?:\blisten\(|\bport(?:: number)?\s*:?[=:]|"(?:0\.0\.0\.0)?:
  * Returns the applications in the repository's root and its subdirectories. If nothing is recognized,
  * returns one placeholder, so that the user is asked for the build and start commands.
  */
-export function findParts(root: Project, { site, notes }: DraftConfig): DetectedApp[] {
+export function detectRepositoryParts(root: Project, { site, notes }: DraftConfig): DetectedApp[] {
   const unknown = root.findPaths(UNKNOWN_MANIFEST).map(path => posix.dirname(path))
   const first = unknown.includes('.')
-    ? (detectPart(root, site, row => row.language !== node && row.language !== html) ??
-      createUnknownPart(root))
-    : detectPart(root, site)
+    ? (detectApp(root, site, row => row.language !== node && row.language !== html) ??
+      createUnrecognizedApp(root))
+    : detectApp(root, site)
   const all = [...new Set([...root.findPaths(MANIFEST).map(path => posix.dirname(path)), ...unknown])]
     .filter(
       directory => !/^\.$|(^|\/)(public|static|assets|templates|themes|wp-content)\//.test(directory),
     )
     .flatMap(directory => {
       try {
-        return detectPart(root.in(directory), site) ?? createUnknownPart(root.in(directory))
+        return (
+          detectApp(root.forDirectory(directory), site) ??
+          createUnrecognizedApp(root.forDirectory(directory))
+        )
       } catch (failure) {
         notes.add(`Left out: ${messageOf(failure)}`)
         return []
@@ -89,7 +92,7 @@ export function findParts(root: Project, { site, notes }: DraftConfig): Detected
     ...first,
     libraries: [first, ...all.filter(part => !below.includes(part))].flatMap(part => part.libraries),
   }
-  if (rootPart === undefined) return below.length > 0 ? below : [createUnknownPart(root)]
+  if (rootPart === undefined) return below.length > 0 ? below : [createUnrecognizedApp(root)]
   // A root package whose scripts only delegate to its subdirectories is not an application.
   if (
     rootPart.isGeneric &&
@@ -105,7 +108,7 @@ export function findParts(root: Project, { site, notes }: DraftConfig): Detected
       ? rootPart.isBackend
       : !rootPart.plan.buildsPages && root.manifest.scripts?.['build']
   const pages = hasPages
-    ? detectPart(
+    ? detectApp(
         root,
         site,
         row => row.language === node && (rootPart.language !== node || !row.isBackend),
@@ -137,7 +140,10 @@ function isLibrary(
   )
 }
 
-export async function addParts(parts: readonly DetectedApp[], draft: DraftConfig): Promise<void> {
+export async function addDetectedApps(
+  parts: readonly DetectedApp[],
+  draft: DraftConfig,
+): Promise<void> {
   const roles = await askRoles(parts, draft)
   const used = parts.filter(part => roles.get(part) !== 'none')
   // All services are built together, so track the steps that were already added. A shared step, such as
@@ -322,7 +328,7 @@ async function askBuildCommand(
     },
     part.language === html && part.isGeneric === true,
   )
-  const declared = part.project.text('Aptfile').match(/^[a-z0-9][a-z0-9+.-]+$/gm) ?? []
+  const declared = part.project.readText('Aptfile').match(/^[a-z0-9][a-z0-9+.-]+$/gm) ?? []
   for (const name of [...declared, ...splitAnswer(packages)]) draft.packages.add(name)
   return build || undefined
 }
@@ -459,7 +465,7 @@ async function configureProcessService(
     draft.comment(name, 'public_data', 'Anyone can download these files.')
     service['executable_data'] = plan.executableData
   } else if (isWorker) service['scale'] = 1
-  else limitReplicas(name, part, needs.database, draft)
+  else limitReplicasIfStateful(name, part, needs.database, draft)
   // `FORWARDED_ALLOW_IPS` makes gunicorn and uvicorn trust the load balancer's header that says a
   // request arrived over HTTPS.
   const env = (service['env'] = unlessEmpty({
@@ -530,7 +536,7 @@ export function addWorkers(
   const workers = Object.entries(unlessEmpty(declared) ?? plan.workers ?? {}).flatMap(
     ([name, command]) => (command ? { name, command, schedule: undefined } : []),
   )
-  const { cron, scripts } = project.json<{
+  const { cron, scripts } = project.readJson<{
     cron: { command: string; schedule: string }[]
     scripts: object
   }>('app.json')
@@ -554,7 +560,7 @@ export function addWorkers(
  *   Omit it for an image.
  */
 export function readProcfile(project: Project, language?: Language): Record<string, string> {
-  const lines = [...project.text('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
+  const lines = [...project.readText('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
   return Object.fromEntries(
     lines.map(([, name, command = '']) => [name, language?.inProcfile?.(command) ?? command]),
   )

@@ -37,10 +37,12 @@ export function planSpring(project: Project): Plan {
   const inFile = url.startsWith('jdbc:sqlite') ? url : `jdbc:h2:file:app${/;.*/.exec(url)?.[0] ?? ''}`
   return {
     web: {
-      command: `java -jar target/*.${/<packaging>war/.test(project.text('pom.xml')) ? 'war' : 'jar'} --server.port=$PORT`,
+      command: `java -jar target/*.${/<packaging>war/.test(project.readText('pom.xml')) ? 'war' : 'jar'} --server.port=$PORT`,
       ready: { tcp: true, timeout: '3m' },
     },
-    unknown: { command: /<modules>/.test(project.text('pom.xml')) && 'pom.xml has several modules.' },
+    unknown: {
+      command: /<modules>/.test(project.readText('pom.xml')) && 'pom.xml has several modules.',
+    },
     migration: '',
     env: {
       SERVER_FORWARD_HEADERS_STRATEGY: 'native',
@@ -61,7 +63,7 @@ export function planSpring(project: Project): Plan {
               SPRING_DATASOURCE_PASSWORD: '',
             },
     problem:
-      /\b(drop|truncate)\s+table/i.test(project.text('src/main/resources/schema.sql')) &&
+      /\b(drop|truncate)\s+table/i.test(project.readText('src/main/resources/schema.sql')) &&
       properties['SPRING_SQL_INIT_MODE'] === 'always' &&
       'schema.sql drops tables and runs at every start, so every deploy would DELETE the data.',
   }
@@ -78,9 +80,9 @@ function readSpringProperties(project: Project): Record<string, string> {
       : [[path.join('_').replaceAll('-', '').replace(/\W/g, '_').toUpperCase(), String(value ?? '')]]
   const read = (name: string) => {
     const path = `src/main/resources/${name}`
-    const [document] = parseAllDocuments(project.text(`${path}.yml`, `${path}.yaml`))
+    const [document] = parseAllDocuments(project.readText(`${path}.yml`, `${path}.yaml`))
     return Object.fromEntries(
-      flat({ ...document?.toJS(), ...parseEnvFile(project.text(`${path}.properties`)) }, []),
+      flat({ ...document?.toJS(), ...parseEnvFile(project.readText(`${path}.properties`)) }, []),
     )
   }
   const common = read('application')

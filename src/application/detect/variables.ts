@@ -57,7 +57,7 @@ export function isSecret(name: string, value: string): boolean {
  * Returns true if the value is the address of a remote server (not on the user's machine), and comes
  * from the user's untracked env file.
  */
-export function isRemote({ value, isPrivate }: Variable): boolean {
+export function pointsToRemoteServer({ value, isPrivate }: Variable): boolean {
   return (
     isPrivate === true &&
     /(^|\/\/|@)(?!127\.|0\.)[\w-]+(\.(?!db\b|sqlite)[\w-]+)+(:\d|\/|$)/.test(value)
@@ -74,7 +74,7 @@ export function readEnvFileVariables(
   path: string,
   { client }: DraftConfig,
 ): Variables {
-  const directory = client.files.in(posix.join(project.path, posix.dirname(path)))
+  const directory = client.files.forDirectory(posix.join(project.path, posix.dirname(path)))
   const name = posix.basename(path)
   const isExample = (file: string) =>
     name === '.env'
@@ -83,9 +83,11 @@ export function readEnvFileVariables(
   const examples = directory
     .list()
     .filter(isExample)
-    .map(file => parseEnvFile(directory.text(file)))
+    .map(file => parseEnvFile(directory.readText(file)))
   const isUntracked = !client.isTracked(posix.join(directory.path, name))
-  const all = [...examples, parseEnvFile(directory.text(name))].flatMap(file => Object.entries(file))
+  const all = [...examples, parseEnvFile(directory.readText(name))].flatMap(file =>
+    Object.entries(file),
+  )
   return Object.fromEntries(
     all.map(([key, value]) => [
       key,
@@ -100,7 +102,7 @@ export function readEnvFileVariables(
  */
 export function readDockerfileVariables(project: Project): Variables {
   const path = project.findFirstExisting('Dockerfile', 'docker/Dockerfile', '.docker/Dockerfile') ?? ''
-  const pairs = DockerfileParser.parse(project.text(path))
+  const pairs = DockerfileParser.parse(project.readText(path))
     .getENVs()
     .flatMap(env => env.getProperties())
     .map(property => [property.getName(), property.getValue() ?? ''] as const)
@@ -121,7 +123,7 @@ export function readDockerfileVariables(project: Project): Variables {
 /** Reads the environment variables that Heroku's `app.json` declares. */
 export function readAppJsonVariables(project: Project): Variables {
   type Entry = string | { value?: string; generator?: string; required?: boolean } | null
-  const entries = Object.entries(project.json<{ env: Record<string, Entry> }>('app.json').env ?? {})
+  const entries = Object.entries(project.readJson<{ env: Record<string, Entry> }>('app.json').env ?? {})
   return Object.fromEntries(
     entries.map(([name, entry]) => {
       const {
@@ -163,7 +165,8 @@ export async function buildProductionEnv(
       draft.notes.add(`The value of ${name} was copied from a file on your machine.`)
     } else if (isGenerated || (secret && INTERNAL_SECRET.test(name)) || draft.hasSecret(name))
       env[name] = draft.generateSecret(name, value)
-    else if (isRequired && productionValue === '') env[name] = await askValue(name, value, draft)
+    else if (isRequired && productionValue === '')
+      env[name] = await askForVariableValue(name, value, draft)
     else {
       env[name] = escapeDollarSigns(productionValue)
       settable[name] = secret || URL_PASSWORD.test(value) ? name : `${name}=${productionValue}`
@@ -176,7 +179,7 @@ export async function buildProductionEnv(
   for (const name of Object.keys(settable)) {
     const { value = '' } = variables[name] ?? {}
     const before = env[name] ?? ''
-    if (chosen.includes(name)) env[name] = await askValue(name, value, draft)
+    if (chosen.includes(name)) env[name] = await askForVariableValue(name, value, draft)
     // Generate a login password even if its declared value is empty, because an empty password may let
     // everyone in. Other empty secrets stay empty, because that usually just turns a feature off.
     else if (isSecret(name, value) && (value !== '' || LOGIN_PASSWORD.test(name)))
@@ -200,7 +203,11 @@ export async function buildProductionEnv(
  * name.
  * @returns The string to put in `env`, which is either the escaped value or a reference to a secret.
  */
-export async function askValue(name: string, example: string, draft: DraftConfig): Promise<string> {
+export async function askForVariableValue(
+  name: string,
+  example: string,
+  draft: DraftConfig,
+): Promise<string> {
   if (draft.hasSecret(name)) return draft.generateSecret(name)
   if (isSecret(name, '')) {
     const text = `What is the value of ${name}? Press Enter for a random one, which Muster saves in .env.muster.`

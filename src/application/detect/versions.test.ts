@@ -38,7 +38,9 @@ test.each<[RuntimeName, Parameters<typeof folderWith>[0], string]>([
   ['java', { 'pom.xml': '<java.version>1.8</java.version>' }, '8'],
   ['java', { 'pom.xml': '<release>17</release>', '.sdkmanrc': 'java=21.0.2-tem' }, '21'],
 ])("with Node 20 on the user's machine, the %s version chosen for %j is %s", (name, files, written) => {
-  expect(chooseRuntimeVersion(name, [openProject(folderWith(files)).in('api')], '20')).toBe(written)
+  expect(chooseRuntimeVersion(name, [openProject(folderWith(files)).forDirectory('api')], '20')).toBe(
+    written,
+  )
 })
 
 test('the libraries in composer.lock also constrain the PHP version', () => {

@@ -9,7 +9,7 @@ import { isContainer } from '../../replicas/applications/index.ts'
 import type { ApplicationSpec } from '../file/file.ts'
 import {
   intersectRanges,
-  chooseNearestReleaseLine,
+  chooseNearestVersionSeries,
   RUNTIME_NAMES,
   type RuntimeName,
 } from '../file/runtimes.ts'
@@ -67,11 +67,14 @@ const REQUIREMENT_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
   ),
   java: [createPatternReader('pom.xml', POM, least => `>=${least}`)],
   php: [
-    ['composer.json', (_, directory) => readPhpRanges([directory.json('composer.json')], directory)],
+    [
+      'composer.json',
+      (_, directory) => readPhpRanges([directory.readJson('composer.json')], directory),
+    ],
     [
       'composer.lock',
       (_, directory) =>
-        readPhpRanges(directory.json<{ packages: [] }>('composer.lock').packages ?? [], directory),
+        readPhpRanges(directory.readJson<{ packages: [] }>('composer.lock').packages ?? [], directory),
     ],
   ],
 }
@@ -124,14 +127,14 @@ export function chooseRuntimeVersion(
   clientNodeVersion: string,
 ): string {
   const range =
-    intersectRanges(listCompatibleDeclarations(name, directories).map(each => each.range)) ?? '*'
-  if (name === 'node') return chooseNearestReleaseLine(name, range, clientNodeVersion)
+    intersectRanges(listCompatibleVersionDeclarations(name, directories).map(each => each.range)) ?? '*'
+  if (name === 'node') return chooseNearestVersionSeries(name, range, clientNodeVersion)
   return range === '*' ? DEFAULT_RANGES[name] : range
 }
 
 export function listVersionDeclarations(directories: readonly Project[]): Declaration[] {
   return [...RUNTIME_NAMES, 'php' as const].flatMap(name =>
-    listCompatibleDeclarations(name, directories),
+    listCompatibleVersionDeclarations(name, directories),
   )
 }
 
@@ -140,7 +143,9 @@ export function listProcessDirectories({ services }: ApplicationSpec, code: Proj
   const working = services.filter(
     service => !isContainer(service) && (service.static === undefined || service.build !== undefined),
   )
-  return [...new Set(working.map(({ settings }) => settings.cwd ?? '.'))].map(cwd => code.in(cwd))
+  return [...new Set(working.map(({ settings }) => settings.cwd ?? '.'))].map(cwd =>
+    code.forDirectory(cwd),
+  )
 }
 
 /**
@@ -158,7 +163,7 @@ export function resolveNvmAlias(text: string): string {
  * satisfy them all. In a conflict, a strict requirement wins over a preference, and after that the file
  * in the nearer directory wins.
  */
-function listCompatibleDeclarations(
+function listCompatibleVersionDeclarations(
   language: LanguageName,
   directories: readonly Project[],
 ): Declaration[] {
@@ -167,7 +172,7 @@ function listCompatibleDeclarations(
   for (const readers of [REQUIREMENT_READERS, PREFERENCE_READERS])
     for (const directory of directories.flatMap(withParentDirectories))
       for (const [file, read] of readers[language])
-        for (const range of new Set(read(directory.text(file), directory))) {
+        for (const range of new Set(read(directory.readText(file), directory))) {
           const narrowed = range && validRange(range) && intersectRanges([common, range])
           if (!narrowed) continue
           common = narrowed
@@ -184,7 +189,7 @@ function listCompatibleDeclarations(
 function withParentDirectories(directory: Project): Project[] {
   return /^[./]/.test(directory.path)
     ? [directory]
-    : [directory, ...withParentDirectories(directory.in('..'))]
+    : [directory, ...withParentDirectories(directory.forDirectory('..'))]
 }
 
 function createPatternReader(
@@ -247,7 +252,9 @@ function toNpmRange(text: string): string {
  * `package-lock.json`.
  */
 function readDependencyNodeRanges(directory: Project): (string | undefined)[] {
-  const { packages = {} } = directory.json<{ packages: Record<string, Manifest> }>('package-lock.json')
+  const { packages = {} } = directory.readJson<{ packages: Record<string, Manifest> }>(
+    'package-lock.json',
+  )
   const { dependencies, devDependencies } = directory.manifest
   // Keep only the major versions, so that `>=20.9` becomes `>=20`. Otherwise, a user who chose Node 20
   // would be told that this contradicts `>=20.9`, although the newest release of Node 20 satisfies it.
@@ -263,7 +270,7 @@ function readDependencyNodeRanges(directory: Project): (string | undefined)[] {
 function readGemfileRubyRanges(text: string, directory: Project): (string | undefined)[] {
   const line = /^ruby[ (]([^#\n]*)/m.exec(text)?.[1] ?? ''
   const [file] = /\.ruby-version|\.tool-versions/.exec(line) ?? []
-  if (file !== undefined) return [/^(?:ruby[- ]+)?(\d[\d.]*)/m.exec(directory.text(file))?.[1]]
+  if (file !== undefined) return [/^(?:ruby[- ]+)?(\d[\d.]*)/m.exec(directory.readText(file))?.[1]]
   const [quoted = ''] = /^(\s*["'][^"']+["'],?)+/.exec(line) ?? []
   return [toNpmRange(quoted.replace(/["']/g, ''))]
 }
@@ -277,7 +284,7 @@ function readPhpRanges(
   packages: readonly { require?: { php?: string } }[],
   directory: Project,
 ): string[] {
-  const { config } = directory.json<{ config: { platform?: { php?: string } } }>('composer.json')
+  const { config } = directory.readJson<{ config: { platform?: { php?: string } } }>('composer.json')
   return packages.map(each => {
     const range = toNpmRange((each.require?.php ?? '').replaceAll('~', '~>').replace(/\|+/g, '||'))
     return config?.platform?.php && validRange(range) ? `>=${minVersion(range)?.version}` : range

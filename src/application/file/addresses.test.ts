@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { describeSinglePointsOfFailure } from '../../replicas/applications/index.ts'
 import { readApplication, buildHostRelease, withSecrets } from '../index.ts'
-import { recreateApplication, restrictOriginToHost, createOrigin } from '../release/origin.ts'
+import { recreateApplication, restrictOriginToHost, createReleaseOrigin } from '../release/origin.ts'
 import type { PlacedHost } from '../release/release.ts'
 import { chooseHostPorts, withAddresses } from './addresses.ts'
 
@@ -21,7 +21,7 @@ function specOf(services: object, more: object = {}) {
 
 function releaseOn(host: PlacedHost, services: object, more: object = {}) {
   const { application } = specOf(services, more)
-  const origin = restrictOriginToHost(createOrigin(application, 'salt', 'code'), host)
+  const origin = restrictOriginToHost(createReleaseOrigin(application, 'salt', 'code'), host)
   const placed = withAddresses(
     recreateApplication(origin, application),
     { db: 30_123 },

@@ -322,7 +322,7 @@ export function readApplication(
       message: `${path.join('.')}: ${message}`,
       ...merged.place(path),
     })
-  const heads = sources.map(({ value }) => pickKeys(value, isHeadKey))
+  const heads = sources.map(({ value }) => pickKeys(value, isApplicationLevelKey))
   if (heads.length > 1 && [undefined, heads[0]?.['name']].includes(heads.at(-1)?.['name']))
     report(
       ['name'],
@@ -361,7 +361,7 @@ export function readApplication(
     services: writtenServices,
     backup: _,
     ...sections
-  } = pickKeys(written, key => !isHeadKey(key))
+  } = pickKeys(written, key => !isApplicationLevelKey(key))
   const floating: string[] = []
   const poolSettings: Record<string, WrittenPool> = {}
   const services = Object.entries(checked.services).map(([name, given]): ApplicationService => {
@@ -509,7 +509,7 @@ function listEnvFiles(file: unknown): string[] {
   return paths.filter(path => typeof path === 'string')
 }
 
-function isHeadKey(key: string): boolean {
+function isApplicationLevelKey(key: string): boolean {
   return Object.hasOwn(head.shape, key)
 }
 

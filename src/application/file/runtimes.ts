@@ -64,7 +64,7 @@ export function intersectRanges(ranges: readonly string[]): string | undefined {
  * Only lines whose newest version satisfies `range` are considered. If there is no such line, returns a
  * more specific version.
  */
-export function chooseNearestReleaseLine(name: RuntimeName, range: string, near: string): string {
+export function chooseNearestVersionSeries(name: RuntimeName, range: string, near: string): string {
   const { major = 0, minor = 0, patch = 0 } = minVersion(range) ?? {}
   const [nearMajor = 0, nearMinor = 0] = near.split('.').map(Number)
   const isByMajor = name === 'node' || name === 'java'

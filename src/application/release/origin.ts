@@ -12,7 +12,7 @@ import {
   collectStrings,
   listWritableVolumes,
 } from '../file/file.ts'
-import { BALANCER_SECTIONS, type PlacedHost, chooseSecretsPart } from './release.ts'
+import { BALANCER_SECTIONS, type PlacedHost, chooseReleasePartForSecrets } from './release.ts'
 
 /**
  * Hashes a value to 32 hexadecimal digits. Anyone who doesn't know the salt can't use the hash to test
@@ -25,7 +25,7 @@ export function saltedHash(salt: string, value: unknown): string {
 /**
  * Creates a release's origin, with the settings of all its services. The `trees` field is still empty.
  */
-export function createOrigin(application: ApplicationSpec, salt: string, code: string): Origin {
+export function createReleaseOrigin(application: ApplicationSpec, salt: string, code: string): Origin {
   const { packages, downloads, sections, commit, secrets } = application
   const services = application.services.map(({ hosts, ...written }) => ({
     name: written.name,
@@ -114,6 +114,6 @@ function withoutBalancerSections(origin: Origin): Origin {
   const sections = Object.entries(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
   // Also remove the digest of the load balancer's secret files, because a short password could be
   // guessed from it.
-  const { [chooseSecretsPart('balancer')]: _, ...trees } = origin.trees
+  const { [chooseReleasePartForSecrets('balancer')]: _, ...trees } = origin.trees
   return { ...origin, sections: Object.fromEntries(sections), trees }
 }

@@ -41,7 +41,7 @@ import {
 } from '../file/file.ts'
 import { buildRuntimeEnv } from '../file/runtimes.ts'
 import { buildWebServerCommand } from './servers.ts'
-import { chooseProcessPart } from './sites.ts'
+import { chooseReleasePartForProcesses } from './sites.ts'
 
 /** A host of the application, as its agent describes it. */
 export interface PlacedHost {
@@ -96,7 +96,7 @@ export interface AssetsPlan {
  * - `app` or `site`, in which the processes run
  * - `code`, the repository's files as used by root and by containers
  * - `image-SERVICE`, a Docker image
- * - a name returned by `chooseSecretsPart` or `chooseSettingsPart`
+ * - a name returned by `chooseReleasePartForSecrets` or `choosePartForMountedFiles`
  */
 type TreeNameResolver = (part: string) => string
 
@@ -107,13 +107,13 @@ export const BALANCER_SECTIONS = ['balancer', 'acme']
  * Returns the name of the release part that contains the secret files of a configuration section. Only
  * root can read that part.
  */
-export function chooseSecretsPart(section: PropertyKey | undefined): string {
+export function chooseReleasePartForSecrets(section: PropertyKey | undefined): string {
   return BALANCER_SECTIONS.includes(String(section)) ? 'balancer-secrets' : 'secrets'
 }
 
 /**
  * Returns true if the file that a setting refers to is deployed with the secret files (see
- * `chooseSecretsPart`) instead of with the code. All of the load balancer's files are deployed that
+ * `chooseReleasePartForSecrets`) instead of with the code. All of the load balancer's files are deployed that
  * way, even if they aren't secret. The path of the code changes with every commit, so every deploy
  * would otherwise reload HAProxy.
  */
@@ -131,7 +131,7 @@ export function isStoredInSecretsPart({
  * Returns the name of the part of the release that holds the repository files that a container mounts.
  * A database that mounts such files has its own part, and all other containers share the part `code`.
  */
-export function chooseSettingsPart({ name, hasSettingsPart }: ApplicationService): string {
+export function choosePartForMountedFiles({ name, hasSettingsPart }: ApplicationService): string {
   return hasSettingsPart ? `settings-${name}` : 'code'
 }
 
@@ -166,7 +166,7 @@ export function buildHostRelease(
   const dataPaths = allDataPaths.filter(
     path => !allDataPaths.some(other => other !== path && path.startsWith(other.replace(/\/?$/, '/'))),
   )
-  const processPart = chooseProcessPart(application, host.destination)
+  const processPart = chooseReleasePartForProcesses(application, host.destination)
   const writableLayer =
     processPart &&
     computeLayerId([treeOf(processPart), ...dataPaths, ...application.packages].join('\n'), processes)
@@ -178,7 +178,7 @@ export function buildHostRelease(
     resolvePartDirectory('code'),
     (setting, isSecret) =>
       isStoredInSecretsPart({ setting, isSecret })
-        ? resolvePartDirectory(chooseSecretsPart(setting[0]))
+        ? resolvePartDirectory(chooseReleasePartForSecrets(setting[0]))
         : undefined,
   ) as Sections
   const failover = balancer?.failover
@@ -198,11 +198,13 @@ export function buildHostRelease(
   }
   const referencedPaths = listSettingPaths(settings, FileSchema)
   const parts = [
-    ...hostServices.flatMap(service => findServicePart(application, service, host.destination) ?? []),
+    ...hostServices.flatMap(
+      service => findReleasePartForService(application, service, host.destination) ?? [],
+    ),
     ...[
       'code',
-      ...hostServices.map(chooseSettingsPart),
-      ...Object.keys(settings).map(chooseSecretsPart),
+      ...hostServices.map(choosePartForMountedFiles),
+      ...Object.keys(settings).map(chooseReleasePartForSecrets),
     ].filter(part => referencedPaths.some(({ path }) => path.startsWith(resolvePartDirectory(part)))),
   ]
   const trees = [...new Set(parts)].map(treeOf)
@@ -299,7 +301,7 @@ export function listBuildCommands(application: ApplicationSpec, stateDir: string
 export function listAssetDirectories(application: ApplicationSpec, destination: string) {
   return application.services.flatMap(service => {
     const { assets = service.static, hosts, settings } = service
-    const part = findServicePart(application, service, destination)
+    const part = findReleasePartForService(application, service, destination)
     if (assets === undefined || part === undefined || !hosts.includes(destination)) return []
     const directory = isContainer(service) ? assets : posix.join(settings.cwd ?? '.', assets)
     return { part, folder: directory.replace(/(.)\/$/, '$1'), isSite: service.assets === undefined }
@@ -338,12 +340,12 @@ export function toImageName(application: string, tree: string): string | undefin
  * Returns the name of the release part that a service runs from, or undefined if it runs a pulled
  * image. Services with the same Docker build settings share a part.
  */
-function findServicePart(
+function findReleasePartForService(
   application: ApplicationSpec,
   service: ApplicationService,
   destination = '',
 ): string | undefined {
-  if (!isContainer(service)) return chooseProcessPart(application, destination)
+  if (!isContainer(service)) return chooseReleasePartForProcesses(application, destination)
   return (
     service.build &&
     `image-${application.services.find(({ build }) => isDeepStrictEqual(build, service.build))?.name}`
@@ -402,7 +404,7 @@ function buildServiceSettings(
   }
   const own = (items: readonly string[] = []) =>
     items.map(item => prefixUnlessPath(application.name, item))
-  const part = findServicePart(application, service)
+  const part = findReleasePartForService(application, service)
   const tree = part === undefined ? '' : treeOf(part)
   const volumes = [
     ...own(written.volumes),
@@ -420,7 +422,7 @@ function buildServiceSettings(
   }
   return resolved(
     { ...common, image, ...lists },
-    `${paths.tree(treeOf(chooseSettingsPart(service)))}/files`,
+    `${paths.tree(treeOf(choosePartForMountedFiles(service)))}/files`,
   )
 }
 

@@ -20,7 +20,7 @@ import { pairs } from '../../host/supervisor/index.ts'
 import {
   DATA_DIR,
   detectDataMounts,
-  isServerMount,
+  isDatabaseServerMount,
   isWithin,
   normalizePath,
 } from '../../host/volumes/index.ts'
@@ -156,7 +156,7 @@ export function withSecrets(
     return { ...service, domains, secrets: files, settings: { ...others, env: all } }
   })
   checkPaths(application, report)
-  checkVolumes(services, report)
+  checkVolumeConflicts(services, report)
   const sections = mergePoolSettings(application, report, (key, value, path) => {
     if (key === 'redirect_from') return substituteVariables(value, path, variables, report)
     if (key !== 'basic_auth' || !isRecord(value)) return value
@@ -189,7 +189,7 @@ export function withSecrets(
     env: substituteAllSecrets(env, 'backup', 'env'),
   }
   if (unset.length === 0)
-    checkBackup({ ...application, backup }, (key, message) => report(['backup', key], message))
+    checkBackupSettings({ ...application, backup }, (key, message) => report(['backup', key], message))
   assertNoProblems(problems)
   const complete = { ...application, backup, sections, services, secrets }
   if (unset.length > 0) return { application: complete, unset }
@@ -308,7 +308,7 @@ function checkDataSettings(
         )
 }
 
-function checkBackup(
+function checkBackupSettings(
   { backup, services }: ApplicationSpec,
   report: (key: string, message: string) => void,
 ): void {
@@ -332,10 +332,10 @@ function checkBackup(
     )
 }
 
-function checkVolumes(services: readonly ApplicationService[], report: Report): void {
+function checkVolumeConflicts(services: readonly ApplicationService[], report: Report): void {
   const servers = services.flatMap(({ name, hosts, settings }) =>
     detectDataMounts(settings)
-      .filter(isServerMount)
+      .filter(isDatabaseServerMount)
       .map(({ volume: source }) => ({ name, hosts, source })),
   )
   for (const { name, hosts, source } of servers) {

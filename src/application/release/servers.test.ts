@@ -9,7 +9,7 @@ import { programPath } from '../../../test/harness/programs.ts'
 import { TestProcess } from '../../../test/harness/test-process.ts'
 import { eventually } from '../../../test/harness/wait.ts'
 import { folderWith } from '../../../test/support/folder-with.ts'
-import { readServerFiles } from '../../deploy/index.ts'
+import { readWebServerFiles } from '../../deploy/index.ts'
 import type { DeclaredService } from '../../replicas/applications/schema.ts'
 import { buildWebServerCommand } from './servers.ts'
 
@@ -65,7 +65,7 @@ async function serve(
     'env',
     '-C',
     app,
-    ...(buildWebServerCommand(service, readServerFiles(), services) ?? []),
+    ...(buildWebServerCommand(service, readWebServerFiles(), services) ?? []),
   ]
   const asOwner =
     process.getuid?.() === 0

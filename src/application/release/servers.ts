@@ -41,7 +41,7 @@ export function buildWebServerCommand(
     ...args,
   ]
   if (service.php !== undefined)
-    return bash('php', 'apache.conf', service.php, ...buildPathArguments(service, services))
+    return bash('php', 'apache.conf', service.php, ...buildDataPathArguments(service, services))
   if (service.static === undefined) return undefined
   const prefixes = (service.domains ?? [])
     .flatMap(domain => splitDomain(domain).path || [])
@@ -56,7 +56,7 @@ export function buildWebServerCommand(
     joinPatterns(prefixes),
     joinPatterns(immutable),
     service.static,
-    ...buildPathArguments(service, services),
+    ...buildDataPathArguments(service, services),
   )
 }
 
@@ -71,7 +71,7 @@ export function listUnservedDirectories(
 ): string[] {
   const root = service.php ?? service.static
   if (root === undefined) return []
-  return listUnservedDataPaths(service, services)
+  return listDataPathsNotToServe(service, services)
     .filter(path => posix.extname(path) === '' && !isWithin('..', path))
     .filter(path => isWithin(root, path) || isWithin(path, root))
     .filter(path => !listServedDataPaths(service).some(open => isWithin(path, open)))
@@ -81,10 +81,13 @@ export function listUnservedDirectories(
  * Returns the arguments for `read_paths` in `paths.sh`: the application's root directory, followed by a
  * `KIND:PATH` rule for each data path.
  */
-function buildPathArguments(service: DeclaredService, services: readonly DeclaredService[]): string[] {
+function buildDataPathArguments(
+  service: DeclaredService,
+  services: readonly DeclaredService[],
+): string[] {
   return [
     toRelativeToCwd(service, '.'),
-    ...listUnservedDataPaths(service, services).map(path => `closed:${path}`),
+    ...listDataPathsNotToServe(service, services).map(path => `closed:${path}`),
     ...(service.publicData ?? []).map(path => `public:${path}`),
     ...(service.executableData ?? []).map(path => `executable:${path}`),
   ]
@@ -95,7 +98,7 @@ function buildPathArguments(service: DeclaredService, services: readonly Declare
  * includes the data paths of other services. This is true even on a host that doesn't run those
  * services, although their paths contain only files from the repository there.
  */
-function listUnservedDataPaths(
+function listDataPathsNotToServe(
   service: DeclaredService,
   services: readonly DeclaredService[],
 ): string[] {

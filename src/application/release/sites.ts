@@ -11,13 +11,13 @@ import type { ApplicationService, ApplicationSpec } from '../file/file.ts'
  * Returns the part of the release that a host's processes run from: `site` if they are all plain static
  * sites, or `app` for the full code. Returns undefined if the host runs no processes.
  */
-export function chooseProcessPart(
+export function chooseReleasePartForProcesses(
   { services, lacksSitePart }: ApplicationSpec,
   destination: string,
 ): 'app' | 'site' | undefined {
   const own = services.filter(service => !isContainer(service) && service.hosts.includes(destination))
   if (own.length === 0) return undefined
-  return !lacksSitePart && own.every(isPlainSite) ? 'site' : 'app'
+  return !lacksSitePart && own.every(isStaticSiteWithoutCommands) ? 'site' : 'app'
 }
 
 /**
@@ -27,7 +27,7 @@ export function chooseProcessPart(
  */
 export function listSitePaths({ services }: ApplicationSpec): string[] {
   const paths = services
-    .filter(isPlainSite)
+    .filter(isStaticSiteWithoutCommands)
     .flatMap(service => [
       ...[service.static ?? [], service.assets ?? []]
         .flat()
@@ -41,7 +41,7 @@ export function listSitePaths({ services }: ApplicationSpec): string[] {
  * Returns true for a static site that has no `pre_deploy`, `before` or `finish` command. Such a site
  * only needs its own directories, whereas a command could need any file in the repository.
  */
-function isPlainSite({ static: directory, settings }: ApplicationService): boolean {
+function isStaticSiteWithoutCommands({ static: directory, settings }: ApplicationService): boolean {
   return (
     directory !== undefined && (settings.pre_deploy ?? settings.before ?? settings.finish) === undefined
   )

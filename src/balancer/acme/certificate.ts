@@ -117,7 +117,7 @@ function parseCertificateChain(pem: string): X509Certificate[] {
  * balancer's certificate `own`. Given the same two certificates, all load balancers make the same
  * choice.
  */
-export function shouldReplace(
+export function shouldReplaceOwnCertificate(
   other: Certificate,
   own: Certificate | undefined,
   authority: string,

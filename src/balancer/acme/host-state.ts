@@ -1,4 +1,9 @@
-import { type Certificate, shouldReplace, lifetimeMs, readCertificate } from './certificate.ts'
+import {
+  type Certificate,
+  shouldReplaceOwnCertificate,
+  lifetimeMs,
+  readCertificate,
+} from './certificate.ts'
 import type { OrderError, OrderProblem, SelfCheck } from './problem.ts'
 import type { OrderAttempt, SharedHost } from './shared-state.ts'
 
@@ -131,7 +136,7 @@ export class HostState {
    * Returns true if the domain needs a new certificate, because it has none from the configured
    * authority or it is time to renew.
    */
-  isDue(nowMs: number): boolean {
+  needsNewCertificate(nowMs: number): boolean {
     const { certificate } = this
     if (certificate?.authority !== this.authority) return true
     // If the certificate only becomes valid more than a day from now, this host's clock is far behind
@@ -147,7 +152,9 @@ export class HostState {
   findNewerCertificate({ pem }: SharedHost): Certificate | undefined {
     const isOtherPem = pem !== undefined && pem !== this.certificate?.pem
     const other = isOtherPem ? readCertificate(this.host, pem) : undefined
-    return other && shouldReplace(other, this.certificate, this.authority) ? other : undefined
+    return other && shouldReplaceOwnCertificate(other, this.certificate, this.authority)
+      ? other
+      : undefined
   }
 
   /**

@@ -25,7 +25,7 @@ const BALANCERS_ASKED_MAX = 4
  * Asks the other load balancers for the virtual IPs, and returns the first list that isn't empty.
  * @throws NotFoundError if no load balancer returned a virtual IP and at least one didn't respond.
  */
-export async function askForAddresses(serf: Serf, peers: Peers): Promise<AddressList> {
+export async function askBalancersForVirtualIps(serf: Serf, peers: Peers): Promise<AddressList> {
   const failures: string[] = []
   const requests = listOtherBalancers(serf)
     .slice(0, BALANCERS_ASKED_MAX)

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import { recordTags } from '../../../test/simulator/record-tags.ts'
-import { withoutServices } from '../../cluster/tags/index.ts'
+import { withoutRefusedServices } from '../../cluster/tags/index.ts'
 import type { SerfMember } from '../../gossip/serf/index.ts'
 import { AwaitedPools } from './awaited-pools.ts'
 
@@ -23,6 +23,6 @@ test('a pool waits another 10 s after a host stops announcing that a server is c
 })
 
 test('a pool does not wait for a failed host, or for a host that is not allowed to serve it', () => {
-  const members = [{ ...host, status: 'failed' as const }, withoutServices(host, () => true)]
+  const members = [{ ...host, status: 'failed' as const }, withoutRefusedServices(host, () => true)]
   expect(new AwaitedPools().update(['web'], members, 0)).toEqual([])
 })

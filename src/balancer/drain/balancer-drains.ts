@@ -28,7 +28,11 @@ import type { Peers } from '../../cluster/peers/index.ts'
 import type { SharedState } from '../../cluster/state/index.ts'
 import { DrainExpiry } from './drain-expiry.ts'
 import { type DrainChange, Drains, type DrainTarget } from './drains.ts'
-import { type AddressesForDrains, countAddressUse, findMoveRefusal } from './held-addresses.ts'
+import {
+  type AddressesForDrains,
+  summarizeVirtualIpUse,
+  findVirtualIpMoveRefusal,
+} from './held-addresses.ts'
 import { type BalancerForDrains, PoolResponses, type NamedServerStatus } from './pool-responses.ts'
 import {
   LEAVE_CALL,
@@ -88,7 +92,7 @@ export class BalancerDrains {
     this.#deps = deps
     this.#drains = new Drains(deps)
     this.#expiry = new DrainExpiry(this.#drains, deps)
-    const isAvailable = (server: NamedServerStatus) => this.#isAvailable(server)
+    const isAvailable = (server: NamedServerStatus) => this.#countsTowardMinServers(server)
     this.#poolResponses = new PoolResponses(balancer, isAvailable, deps)
   }
 
@@ -131,7 +135,7 @@ export class BalancerDrains {
    * holds one. That component depends on this class and starts later, so it can't be passed to the
    * constructor.
    */
-  setAddresses(addresses: AddressesForDrains): void {
+  setVirtualIps(addresses: AddressesForDrains): void {
     this.#addresses = addresses
   }
 
@@ -160,7 +164,7 @@ export class BalancerDrains {
    * Returns true if the pool's drained servers were put back in rotation, because the pool has no other
    * live server.
    */
-  isSuspendedIn(pool: string): boolean {
+  hasSuspendedDrains(pool: string): boolean {
     return this.#poolsWithSuspendedDrains.has(pool)
   }
 
@@ -269,7 +273,7 @@ export class BalancerDrains {
   #findPoolBelowMinimumWithout(target: DrainTarget): ServerCounts | undefined {
     return this.#findPoolBelowMinimum(
       server =>
-        this.#isAvailable(server) &&
+        this.#countsTowardMinServers(server) &&
         drainAppliesTo(target, server) &&
         !this.#listRemainingReplicas(target, server).some(({ hasOtherPlace }) => hasOtherPlace),
     )
@@ -279,8 +283,8 @@ export class BalancerDrains {
     if (this.#addresses === undefined || pool !== undefined) return {}
     const isOwn = server === this.#deps.serf.local().name
     return {
-      addresses: countAddressUse(this.#addresses.status(), server),
-      moveRefusal: isOwn && checksMove ? findMoveRefusal(this.#addresses, server) : undefined,
+      addresses: summarizeVirtualIpUse(this.#addresses.status(), server),
+      moveRefusal: isOwn && checksMove ? findVirtualIpMoveRefusal(this.#addresses, server) : undefined,
     }
   }
 
@@ -381,7 +385,7 @@ export class BalancerDrains {
    * Returns true if the server counts toward `min_servers`. A server stops counting as soon as its
    * drain is stored, so that the next drain cannot leave too few servers.
    */
-  #isAvailable(server: NamedServerStatus): boolean {
+  #countsTowardMinServers(server: NamedServerStatus): boolean {
     return server.state === 'ready' && this.#findEffectiveDrain(server) === undefined
   }
 
@@ -393,7 +397,9 @@ export class BalancerDrains {
       const drained = servers.filter(wouldBeDrained).length
       if (drained === 0) continue
       const min = this.#balancer.minServers(pool)
-      const kept = servers.filter(server => this.#isAvailable(server) && !wouldBeDrained(server)).length
+      const kept = servers.filter(
+        server => this.#countsTowardMinServers(server) && !wouldBeDrained(server),
+      ).length
       if (kept < min) return { pool, has: kept + drained, drained, min }
     }
     return undefined

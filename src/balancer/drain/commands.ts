@@ -8,8 +8,8 @@ import type { Peers } from '../../cluster/peers/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { SharedAddresses } from '../vip/index.ts'
-import { askForAddresses, moveAddress } from './address-moves.ts'
-import { type AddressesForDrains, findMoveRefusal, moveRefusalText } from './held-addresses.ts'
+import { askBalancersForVirtualIps, moveAddress } from './address-moves.ts'
+import { type AddressesForDrains, findVirtualIpMoveRefusal, moveRefusalText } from './held-addresses.ts'
 import type { BalancerForDrains } from './pool-responses.ts'
 import type { DrainRequest, OperatorDrains } from './operator-drains.ts'
 
@@ -31,27 +31,29 @@ export function drainCommands(deps: CommandDeps): Partial<Handlers> {
   const { drains, node, balancer, log } = deps
   return {
     'POST /v1/drain': request =>
-      runAndRecord(deps, shell`drain ${request.server}`, request, () => drains.drain(request)),
+      runAndRecordCommand(deps, shell`drain ${request.server}`, request, () => drains.drain(request)),
     'DELETE /v1/drain': request =>
-      runAndRecord(deps, shell`drain --undo ${request.server}`, request, () => drains.undo(request)),
+      runAndRecordCommand(deps, shell`drain --undo ${request.server}`, request, () =>
+        drains.undo(request),
+      ),
     'GET /v1/drains': ({ server, pool }) =>
       drains.list(server === undefined ? undefined : { server, pool }),
     'POST /internal/leave-check': request =>
-      runAndRecord(deps, `leave of ${node}`, request, async () => {
+      runAndRecordCommand(deps, `leave of ${node}`, request, async () => {
         if (request.force)
           log.warn(
             {},
             'an operator is forcing this node to leave, even if that leaves pools with too few servers',
           )
         else {
-          await drains.assertMayLeave(balancer?.status().pools ?? [])
-          assertAddressesCanMove(deps, request.yes)
+          await drains.assertNodeMayLeave(balancer?.status().pools ?? [])
+          assertVirtualIpsCanMove(deps, request.yes)
         }
         const replacing = drains.servicesToReplace()
         return {
           leave: 'this node may leave',
           ...(replacing.length > 0 && { replacing }),
-          ...addressesToMove(deps),
+          ...buildVirtualIpMoveFields(deps),
         } as const
       }),
   }
@@ -65,7 +67,7 @@ interface AddressDeps extends Pick<CommandDeps, 'node' | 'clock' | 'eventLog'> {
 }
 
 /** Returns the API handlers for virtual IPs. */
-export function addressCommands(deps: AddressDeps): Partial<Handlers> {
+export function createVirtualIpHandlers(deps: AddressDeps): Partial<Handlers> {
   const { node, serf, peers, addresses } = deps
   return {
     // A request from another agent is never forwarded, so that it can't loop between agents.
@@ -73,13 +75,15 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
       const own = addresses?.status() ?? []
       return own.length > 0 || sender.ip !== undefined
         ? { addresses: own }
-        : askForAddresses(serf, peers)
+        : askBalancersForVirtualIps(serf, peers)
     },
     'POST /v1/move-address': request => {
       const { address, to, yes, user, reason } = request
       const move = () => moveAddress(node, addresses, request)
       const command = shell`move-address ${to ? [to] : []}`.trim() + shell` --address ${address}`
-      return request['dry-run'] ? move() : runAndRecord(deps, command, { user, reason, yes }, move)
+      return request['dry-run']
+        ? move()
+        : runAndRecordCommand(deps, command, { user, reason, yes }, move)
     },
   }
 }
@@ -88,13 +92,13 @@ export function addressCommands(deps: AddressDeps): Partial<Handlers> {
  * Checks that this load balancer can safely hand over its virtual IPs.
  * @throws RefusedError if it can't.
  */
-function assertAddressesCanMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
-  const refusal = addresses && findMoveRefusal(addresses, node)
+function assertVirtualIpsCanMove({ node, addresses }: CommandDeps, yes: boolean | undefined): void {
+  const refusal = addresses && findVirtualIpMoveRefusal(addresses, node)
   const reason = moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${node} cannot leave: ${reason}`, refusal)
 }
 
-function addressesToMove({ node, addresses, connectionWaitMs }: CommandDeps) {
+function buildVirtualIpMoveFields({ node, addresses, connectionWaitMs }: CommandDeps) {
   const shared = addresses?.status() ?? []
   const held = shared.filter(({ active }) => active.includes(node)).map(({ ip }) => ip)
   return shared.length === 0 ? {} : { held, waitMs: connectionWaitMs?.() }
@@ -104,7 +108,7 @@ function addressesToMove({ node, addresses, connectionWaitMs }: CommandDeps) {
  * Runs an operator's command, and writes the command and its outcome to the event log. A command with
  * `force` but no `reason` is refused with a RefusedError.
  */
-export async function runAndRecord<T>(
+export async function runAndRecordCommand<T>(
   { eventLog, clock }: Pick<CommandDeps, 'eventLog' | 'clock'>,
   command: string,
   { server, pool, user = 'operator', reason, force = false, yes = false }: Partial<DrainRequest>,

@@ -168,7 +168,7 @@ class FakeBalancer implements BalancerForDrains {
   countRequests = async (endpoints: readonly string[]) =>
     new Map(endpoints.map(endpoint => [endpoint, this.left]))
   longSessions = async () => new Map([['web.unsafe/slot1', { tunnels: 2, streams: 1, uploads: 0 }]])
-  countFailed = async () => 0
+  countFailedRequests = async () => 0
   minServers = () => this.min
   readmit = (_pool: string, endpoint: string) => void this.readmitted.push(endpoint)
   endEjection = () => undefined
@@ -300,7 +300,7 @@ test("without a cluster key, a drain fails and asks for the key, but leaving sti
   const drains = await operator(fakeCluster, 'web-2')
   await expect(drains.drain(ORDER)).rejects.toMatchObject({ code: 'API_KEY_NEEDED' })
   first.balancer.min = 2
-  await expect(drains.assertMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
+  await expect(drains.assertNodeMayLeave([])).rejects.toMatchObject({ why: { code: 'below-minimum' } })
 })
 
 test('a drain expires an hour after its server is gone, unless another load balancer has the server or does not respond', async () => {
@@ -360,13 +360,13 @@ test('if both servers of a pool are drained at once, one drain is refused, even 
 test('a load balancer may leave unless it is the only one and its pools have servers', async () => {
   const pools = [{ name: 'web', servers: ['web-1', 'web-2'] }]
   const alone = await operator(new FakeCluster(['lb-1']), 'lb-1')
-  await expect(alone.assertMayLeave(pools)).rejects.toThrow(
+  await expect(alone.assertNodeMayLeave(pools)).rejects.toThrow(
     'lb-1 cannot leave: no other load balancer is alive in the cluster, and pool web has 2 servers, which would stop receiving requests; ' +
       'to continue anyway: --force --reason "why"',
   )
-  await alone.assertMayLeave([{ name: 'web', servers: [] }])
+  await alone.assertNodeMayLeave([{ name: 'web', servers: [] }])
   const oneOfTwo = await operator(new FakeCluster(['lb-1', 'lb-2']), 'lb-1')
-  await oneOfTwo.assertMayLeave(pools)
+  await oneOfTwo.assertNodeMayLeave(pools)
 })
 
 test("a server that its pool needs may not leave, even if the load balancer's first response is lost", async () => {
@@ -375,7 +375,7 @@ test("a server that its pool needs may not leave, even if the load balancer's fi
   first.balancer.min = 2
   fakeCluster.lostQueries = fakeCluster.queries + 1
   const leaving = await operator(fakeCluster, 'web-2')
-  await expect(leaving.assertMayLeave([])).rejects.toThrow('web-2 cannot leave')
+  await expect(leaving.assertNodeMayLeave([])).rejects.toThrow('web-2 cannot leave')
 })
 
 test('a list of more than 64 drains is marked as incomplete, but every drain can still be looked up by name', async () => {
@@ -508,7 +508,7 @@ async function sharingBalancers() {
   const fakeCluster = new FakeCluster(['lb-1', 'lb-2'])
   const addresses = new FakeAddresses()
   const balancers = [await hold(fakeCluster, 'lb-1'), await hold(fakeCluster, 'lb-2')]
-  for (const { held } of balancers) held.setAddresses(addresses)
+  for (const { held } of balancers) held.setVirtualIps(addresses)
   const stop = () => {
     for (const balancer of balancers) balancer.stop()
   }

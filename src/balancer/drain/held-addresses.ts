@@ -16,7 +16,7 @@ export type AddressesForDrains = Pick<SharedAddresses, 'status' | 'checkMove'>
  * Counts the virtual IPs that a load balancer holds, and the connections that it is still draining.
  * @returns Undefined if the load balancer isn't configured with any virtual IP.
  */
-export function countAddressUse(
+export function summarizeVirtualIpUse(
   addresses: readonly AddressStatus[],
   balancer: string,
 ): AddressUse | undefined {
@@ -38,7 +38,10 @@ export function countAddressUse(
  * Returns the most serious reason why this load balancer cannot safely hand over its virtual IPs, or
  * undefined if it can.
  */
-export function findMoveRefusal(addresses: AddressesForDrains, node: string): MoveRefusal | undefined {
+export function findVirtualIpMoveRefusal(
+  addresses: AddressesForDrains,
+  node: string,
+): MoveRefusal | undefined {
   const refusals = addresses
     .status()
     .filter(({ active }) => active.includes(node))

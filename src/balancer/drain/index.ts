@@ -3,13 +3,13 @@
  * stops, and an operator can drain a server or a host. Both kinds of drain respect a pool's
  * `min_servers`. An operator can also move a virtual IP, or put a whole pool into maintenance mode.
  */
-export { askForAddresses } from './address-moves.ts'
+export { askBalancersForVirtualIps } from './address-moves.ts'
 export { AwaitedPools } from './awaited-pools.ts'
 export { BalancerDrains } from './balancer-drains.ts'
 export type { BalancerForDrains } from './pool-responses.ts'
-export { addressCommands, drainCommands } from './commands.ts'
+export { createVirtualIpHandlers, drainCommands } from './commands.ts'
 export { Drains } from './drains.ts'
-export { countAddressUse } from './held-addresses.ts'
+export { summarizeVirtualIpUse } from './held-addresses.ts'
 export { type ServiceDrainProgress, LeavingServices } from './leaving-services.ts'
 export { Maintenance } from './maintenance.ts'
 export { OperatorDrains } from './operator-drains.ts'

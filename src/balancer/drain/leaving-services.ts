@@ -14,7 +14,7 @@ import type { Serf } from '../../gossip/serf/index.ts'
 import {
   type Drainer,
   computeGracefulStopSettings,
-  isBroken,
+  isFailureCause,
   type ServiceStatus,
   resolveStopDelayMs,
   type Supervisor,
@@ -192,12 +192,13 @@ export class LeavingServices implements Drainer {
     const place = { ...address, pool: endpoint.pool }
     const progress: ServiceDrainProgress = { unfinished: 0, cutTransfers: 0, failedBefore: new Map() }
     this.progressByService.set(name, progress)
-    const untilMs = clock.nowMs() + (isBroken(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
+    const untilMs =
+      clock.nowMs() + (isFailureCause(replaceCause) ? replaceCause.drainMs : spec.stop.drain)
     let leavingTraefik: Promise<void> | undefined
     try {
       // If this is its pool's last server, `#drainIfLastServer` puts it back in rotation while long
       // requests are open. Skip that for a server that is broken or was already draining.
-      const wasInRotation = !tags.isDraining(service) && !isBroken(replaceCause)
+      const wasInRotation = !tags.isDraining(service) && !isFailureCause(replaceCause)
       tags.drain(name, instance.id)
       const last = wasInRotation
         ? await this.#drainIfLastServer(service, place, untilMs, progress, signal)
@@ -224,7 +225,7 @@ export class LeavingServices implements Drainer {
       tags.withdraw(name, instance.id)
       leavingTraefik = this.#leaveTraefik(service, address, untilMs, signal)
       if (signal.aborted || listAliveBalancers(serf).length === 0) return
-      const outMs = isCut || isBroken(replaceCause) ? LAST_OUT_MS : OUT_MS
+      const outMs = isCut || isFailureCause(replaceCause) ? LAST_OUT_MS : OUT_MS
       const open = await this.#waitUntilUnused(service, { ...address, phase: 'out' }, outMs, signal)
       progress.unfinished = open ?? last?.open ?? 0
       // This fails if gossip has stopped in the meantime, in which case the instance is killed after
@@ -530,7 +531,7 @@ export class LeavingServices implements Drainer {
     const isAgentStopping = drainsEndAtMs() !== undefined
     const hint = isAgentStopping ? '; to stop now, press Ctrl-C again or send a second SIGTERM' : ''
     const seconds = Math.ceil(remainingMs / 1_000)
-    log.info({ service }, `waiting at most ${seconds}s for ${describeUse(use)}${hint}`)
+    log.info({ service }, `waiting at most ${seconds}s for ${describeOpenRequests(use)}${hint}`)
   }
 
   #logResult(service: string, phase: ServiceDrainRequest['phase'], use: ServiceUse): void {
@@ -538,7 +539,7 @@ export class LeavingServices implements Drainer {
     const { usedBy, silent, poolBelowMinimum } = use
     const balancers = [...usedBy.keys(), ...silent]
     if (balancers.length > 0) {
-      const fields = { service, phase, use: describeUse(use), silent }
+      const fields = { service, phase, use: describeOpenRequests(use), silent }
       log.warn(fields, 'stopping the service even though load balancers are still using it')
       const what = `${service} is stopping, but is still in use by ${balancers.join(', ')}`
       if (phase === 'drain') eventLog.append({ kind: 'guard', guard: 'drain', what })
@@ -574,7 +575,7 @@ function countOpenRequests({ usedBy }: OpenRequests): number {
 }
 
 /** Returns a description such as `3 open requests on lb-1, sticky clients on lb-2`. */
-function describeUse({ usedBy }: OpenRequests): string {
+function describeOpenRequests({ usedBy }: OpenRequests): string {
   const texts = [...usedBy].map(([balancer, { sessions }]) => {
     const users = sessions > 0 ? formatCount(sessions, 'open request') : 'sticky clients'
     return `${users} on ${balancer}`

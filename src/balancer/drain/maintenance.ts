@@ -20,7 +20,7 @@ import { getApplicationPrefix, isBalancer } from '../../cluster/tags/tags.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Balancer, MaintenancePages } from '../haproxy/index.ts'
 import type { BalancerAlert } from '../haproxy/sentences.ts'
-import { runAndRecord } from './commands.ts'
+import { runAndRecordCommand } from './commands.ts'
 import { oneLine } from './drains.ts'
 import type { MaintenanceResult, OwnMaintenance } from './responses.ts'
 
@@ -35,7 +35,7 @@ interface MaintenanceDeps {
 }
 
 type MaintenanceRequest = RequestOf<'POST /internal/maintenance'>
-type LocalBalancer = Pick<Balancer, 'setMaintenance' | 'httpPools' | 'hasProtectionLines'>
+type LocalBalancer = Pick<Balancer, 'setMaintenance' | 'httpPools' | 'supportsMaintenanceMode'>
 
 /**
  * While a pool is in maintenance mode, a load balancer reapplies the setting at this interval, because
@@ -80,7 +80,7 @@ export class Maintenance {
   alerts(): BalancerAlert[] {
     return this.#table
       .entries()
-      .filter(({ name }) => this.#balancer?.hasProtectionLines(name))
+      .filter(({ name }) => this.#balancer?.supportsMaintenanceMode(name))
       .map(({ name: pool, value: { by } }) => ({ code: 'maintenance', pool, by }))
   }
 
@@ -89,7 +89,7 @@ export class Maintenance {
       'POST /internal/maintenance': request => {
         const { isOn, name, user } = request
         const command = shell`maintenance ${[isOn ? 'on' : 'off', ...(name === undefined ? [] : [name])]}`
-        return runAndRecord(this.#deps, command, { user }, () => this.#setMode(request))
+        return runAndRecordCommand(this.#deps, command, { user }, () => this.#setMode(request))
       },
       'GET /internal/own-maintenance': ({ name }) => this.#reportLocalState(name),
     }
@@ -148,7 +148,7 @@ export class Maintenance {
       .map(pool => ({
         pool,
         isOn: this.#table.get(pool) !== undefined,
-        hasLines: this.#balancer?.hasProtectionLines(pool) === true,
+        hasLines: this.#balancer?.supportsMaintenanceMode(pool) === true,
       }))
     return { pools, problem }
   }

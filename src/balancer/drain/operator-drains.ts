@@ -85,7 +85,7 @@ export class OperatorDrains {
     const target = this.#resolveTarget(request)
     state.assertCanWrite()
     const before = await this.#queryDrainProgress(await this.#syncWithBalancers(), target)
-    this.#assertKnown(target, before)
+    this.#assertServerIsKnown(target, before)
     const current = this.#drains.find(target)
     // Draining a server again changes nothing, unless the new drain is forced and the existing one
     // isn't.
@@ -166,7 +166,9 @@ export class OperatorDrains {
    * @param pools This load balancer's pools. Empty if this node is not a load balancer.
    * @throws RefusedError if the node must not leave.
    */
-  async assertMayLeave(pools: readonly { name: string; servers: readonly unknown[] }[]): Promise<void> {
+  async assertNodeMayLeave(
+    pools: readonly { name: string; servers: readonly unknown[] }[],
+  ): Promise<void> {
     const { serf } = this.#deps
     const server = serf.local().name
     const refusalText = (reason: string) => `${server} cannot leave: ${reason}; ${FORCE_HINT}`
@@ -291,7 +293,7 @@ export class OperatorDrains {
    * Checks that the target is a server that can be drained.
    * @throws NotFoundError if no load balancer knows the server or has a drain for it.
    */
-  #assertKnown({ server, pool }: DrainTarget, responses: Responses): void {
+  #assertServerIsKnown({ server, pool }: DrainTarget, responses: Responses): void {
     const balancers = listAliveBalancers(this.#deps.serf)
     if (balancers.length === 0)
       throw new NotFoundError('no load balancer is alive in the cluster; nothing was drained')
@@ -343,7 +345,7 @@ export class OperatorDrains {
     )
     const replicas = isUndone ? [] : listRemainingReplicas(record, this.#deps.serf.members())
     const stopping = isUndone ? 0 : countStoppingReplicas(record, this.#deps.serf.members())
-    const addresses = findAddressUse(responses, record.server)
+    const addresses = findVirtualIpUse(responses, record.server)
     const hasHandedOver =
       addresses === undefined || (addresses.held === 0 && addresses.connections === 0)
     return {
@@ -377,7 +379,7 @@ export class OperatorDrains {
  * Returns the virtual IPs and connections that the load balancer named `server` still has. Its own
  * response is preferred, because it has the most accurate count of its connections.
  */
-function findAddressUse(responses: Responses, server: string): AddressUse | undefined {
+function findVirtualIpUse(responses: Responses, server: string): AddressUse | undefined {
   return (responses.get(server) ?? [...responses.values()].find(({ addresses }) => addresses))
     ?.addresses
 }
@@ -396,7 +398,7 @@ function refuseIfAddressesCannotMove(
   // any value.
   const refusal = own?.moveRefusal as MoveRefusal | undefined
   const reason =
-    own === undefined && (findAddressUse(responses, server)?.held ?? 0) > 0
+    own === undefined && (findVirtualIpUse(responses, server)?.held ?? 0) > 0
       ? `it holds a virtual IP, but its agent is not responding; ${FORCE_HINT}`
       : moveRefusalText(refusal, yes)
   if (reason !== undefined) throw new RefusedError(`${server} was not drained: ${reason}`, refusal)

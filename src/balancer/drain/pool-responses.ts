@@ -30,7 +30,7 @@ export interface BalancerForDrains {
    * Counts the pool's failed requests since this agent started.
    * @throws MusterError if HAProxy doesn't respond.
    */
-  countFailed(pool: string): Promise<number>
+  countFailedRequests(pool: string): Promise<number>
   /**
    * Ends the ejection of a server that failed too often, so that the server returns to rotation.
    * @param endpoint The server's `ip:port`.
@@ -101,8 +101,8 @@ export class PoolResponses {
     // example, 100 new replicas may keep asking whether they are in rotation yet (phase `in`).
     const needsCount = phase === 'last' || (phase === 'in' && server?.state === 'ready')
     return {
-      failed: needsCount ? await this.#balancer.countFailed(pool) : undefined,
-      last: isLast ? await this.#readLastServerUse(server, found?.holdMs ?? 0) : undefined,
+      failed: needsCount ? await this.#balancer.countFailedRequests(pool) : undefined,
+      last: isLast ? await this.#countRequestsOnLastServer(server, found?.holdMs ?? 0) : undefined,
       hasPool: found !== undefined && !this.#isStopping,
       isInTraffic: server?.state === 'ready',
       isDrained,
@@ -114,7 +114,7 @@ export class PoolResponses {
     }
   }
 
-  async #readLastServerUse(server: NamedServerStatus, holdMs: number): Promise<LastServerUse> {
+  async #countRequestsOnLastServer(server: NamedServerStatus, holdMs: number): Promise<LastServerUse> {
     const [requests] = (await this.#balancer.countRequests([formatAddress(server)], 'ages')).values()
     const gracePeriodMs = Math.max(GRACE_PERIOD_MS_MIN, Math.floor(holdMs / 2))
     const { sessions: open = 0, agesMs = [] } = requests ?? {}

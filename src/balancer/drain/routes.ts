@@ -28,7 +28,7 @@ export const DRAIN_ROUTES = {
       by: params.text, // the operator, for example `root@lb-1`
       force: params.flag,
       reason: params.reason,
-      wait: params.waitTime(params.DRAIN_WAIT_MS_MAX),
+      wait: params.waitTimeSchema(params.DRAIN_WAIT_MS_MAX),
     }),
     response: async () => (await responses()).OwnDrain,
     hasSentences: true,

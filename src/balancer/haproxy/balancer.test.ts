@@ -573,7 +573,7 @@ test('when a server dies, GET requests are retried but POST requests are not, an
   const retries = () => balancer.status().pools[0]?.retries
   const { servers } = await readServerCounters(socketPaths(config), systemClock, () => undefined)
   const traffic = servers.map(server => ({ ...server, pool: 'web', backends: [] }))
-  balancer.addSample({ spanMs: 1_000, servers: traffic, pools: new Map() })
+  balancer.addTrafficSample({ spanMs: 1_000, servers: traffic, pools: new Map() })
   expect(retries()).toBe(1)
   await balancer.apply(undefined, { actor: 'a test', causes: [], reload: true })
   expect(retries()).toBe(0)

@@ -3,9 +3,9 @@ import { type AccessRecord, parseAccessRecord } from './access-record.ts'
 import { PassLoop } from './apply/pass-loop.ts'
 import { createFrontendMatcher, resolveBackendPool } from './backends.ts'
 import {
-  assertRunDir,
+  assertRunDirUsableForSockets,
   type BalancerConfig,
-  maintenancePath,
+  maintenanceMapPath,
   OWN_REQUESTS,
   socketPaths,
 } from './config/config.ts'
@@ -28,7 +28,7 @@ import {
   serverKey,
   type WantedServer,
 } from '../pool/index.ts'
-import { isNotRunning } from './apply/file-repair.ts'
+import { isHaproxyNotRunningError } from './apply/file-repair.ts'
 import type { ConnectionSample } from './apply/connection-limits.ts'
 import type { CheckChange } from './apply/decisions.ts'
 import type { AcmeTexts, ActivationRequest, ChangePreview, Reconciler } from './apply/reconciler.ts'
@@ -124,7 +124,7 @@ export class Balancer implements AsyncDisposable {
    * Feeds a traffic sample to outlier detection, and adjusts the servers' connection limits. Call this
    * with every sample.
    */
-  addSample(sample: ConnectionSample): void {
+  addTrafficSample(sample: ConnectionSample): void {
     if (this.#parts.reconciler.addSample(sample)) this.wake()
   }
 
@@ -182,7 +182,7 @@ export class Balancer implements AsyncDisposable {
   }
 
   /** Calls the listener when outlier detection finds a fault, and again when the fault is resolved. */
-  onDetection(listener: (change: DetectionChange) => void): () => void {
+  onDetectionChange(listener: (change: DetectionChange) => void): () => void {
     return this.#parts.reconciler.decisions.detectionListeners.add(listener)
   }
 
@@ -282,7 +282,7 @@ export class Balancer implements AsyncDisposable {
     const { configPath, runDir, workerUser, hasIpv6 } = current
     const config =
       newConfig === undefined ? current : { ...newConfig, configPath, runDir, workerUser, hasIpv6 }
-    assertRunDir(config)
+    assertRunDirUsableForSockets(config)
     return { config, render: await loadTemplate(config) }
   }
 
@@ -293,8 +293,10 @@ export class Balancer implements AsyncDisposable {
    * @returns false if the change needs a reload, in which case nothing was changed
    * @throws RuntimeSocketError, UnknownReplyError
    */
-  setFiles(texts: ReadonlyMap<string, string>, author: ChangeAuthor): Promise<boolean> {
-    return this.#passes.betweenPasses(() => this.#parts.reconciler.setFiles(texts, author))
+  updateFilesWithoutReload(texts: ReadonlyMap<string, string>, author: ChangeAuthor): Promise<boolean> {
+    return this.#passes.betweenPasses(() =>
+      this.#parts.reconciler.updateFilesWithoutReload(texts, author),
+    )
   }
 
   /**
@@ -321,10 +323,11 @@ export class Balancer implements AsyncDisposable {
    */
   async setMaintenance(pages: MaintenancePages, author: ChangeAuthor): Promise<void> {
     const { config } = this.#parts.reconciler.layout
-    const path = maintenancePath(config)
+    const path = maintenanceMapPath(config)
     const text = maintenanceMap(pages, config)
     await writeIfChanged(path, text)
-    if (!(await this.setFiles(new Map([[path, text]]), author))) await this.reload(author)
+    if (!(await this.updateFilesWithoutReload(new Map([[path, text]]), author)))
+      await this.reload(author)
   }
 
   /** Returns the names of the HTTP pools, which are the pools that can be put into maintenance mode. */
@@ -337,7 +340,7 @@ export class Balancer implements AsyncDisposable {
    * Returns false if the pool is unknown, or if a custom template lacks the configuration lines that
    * the pool needs for maintenance mode.
    */
-  hasProtectionLines(pool: string): boolean {
+  supportsMaintenanceMode(pool: string): boolean {
     return hasProtectionLines(this.#parts.control.loaded, pool)
   }
 
@@ -400,7 +403,7 @@ export class Balancer implements AsyncDisposable {
     return await sendOwnRequest(socketPaths(reconciler.layout.config).ownRequests, request)
   }
 
-  /** Returns true if HAProxy has stick tables that `linkTables` can share with other load balancers. */
+  /** Returns true if HAProxy has stick tables that `linkStickTables` can share with other load balancers. */
   hasSharedTables(): boolean {
     return hasSharedTables(this.#parts.control.loaded)
   }
@@ -470,7 +473,7 @@ export class Balancer implements AsyncDisposable {
    * Returns HAProxy's limit on open files if it is too low for `max_connections`, or undefined
    * otherwise.
    */
-  fileLimit(): FileLimit | undefined {
+  restrictingFileLimit(): FileLimit | undefined {
     return this.#parts.reconciler.layout.findRestrictingFileLimit()
   }
 
@@ -555,7 +558,7 @@ function findDrainedPools(servers: readonly WantedServer[]): Set<string> {
 
 /** Rethrows the error, with a clearer message if HAProxy isn't running. */
 function rethrowWithClearMessage(failure: unknown): never {
-  if (!isNotRunning(failure)) throw failure
+  if (!isHaproxyNotRunningError(failure)) throw failure
   throw new RuntimeSocketError('HAProxy is still starting; try again in a moment', {
     cause: failure,
   })

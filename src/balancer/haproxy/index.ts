@@ -10,7 +10,7 @@ export {
   type BalancerConfig,
   DASHBOARD_BACKEND,
   dashboardOrigin,
-  dashboardPath,
+  dashboardSocketPath,
   socketPaths,
 } from './config/config.ts'
 export { listPublicDomains } from './config/domains.ts'
@@ -23,7 +23,7 @@ export {
   type NotableClients,
   readNotableClients,
   readServerStatistics,
-  readOldWorkerClientAges,
+  readOldWorkerSessionAges,
   createRequestCounter,
 } from './drivers/queries.ts'
 export {
@@ -45,7 +45,7 @@ export type {
 export type { ActivationRequest, ChangePreview } from './apply/reconciler.ts'
 export type { PassCause, Receipt } from './apply/receipts.ts'
 export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
-export { linkTables, type TableLink } from './drivers/table-link.ts'
+export { linkStickTables, type TableLink } from './drivers/table-link.ts'
 export { isLuaNoise } from './file/lua.ts'
 export type { MaintenancePages } from './file/protections.ts'
 export { LIMITED_MINUTES } from './file/request-limits.ts'

@@ -25,7 +25,7 @@ async function compile(config: BalancerConfig): Promise<Render> {
     return compileTemplate(BUILT_IN_TEMPLATES[template], template, config, true)
   const source = template.source ?? (await readTemplate(template.path))
   const render = await compileTemplate(source, template.path, config)
-  assertHasProtectionLines(render, config, template.path)
+  assertTemplateProtectsPools(render, config, template.path)
   const unusedSettings = await findUnusedSettingsCached(source, config, render)
   return Object.assign(requireBindLine(render, template.path), { unusedSettings })
 }
@@ -48,7 +48,7 @@ async function findUnusedSettingsCached(source: string, config: BalancerConfig, 
  * open to everyone.
  * @throws TemplateError
  */
-function assertHasProtectionLines(render: Render, config: BalancerConfig, path: string): void {
+function assertTemplateProtectsPools(render: Render, config: BalancerConfig, path: string): void {
   const pools = Object.entries(config.pools).filter(([, pool]) => listProtections(pool).length > 0)
   const structure = pools.length === 0 ? [] : parseStructure(render(exampleData(config)))
   for (const [name, pool] of pools)

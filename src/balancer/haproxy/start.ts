@@ -1,6 +1,11 @@
 import { type Clock, type Log, messageOf, Scope, sleep } from '../../base/tools/index.ts'
 import { Balancer, type BalancerDeps } from './balancer.ts'
-import { assertRunDir, type BalancerConfig, maintenancePath, socketPaths } from './config/config.ts'
+import {
+  assertRunDirUsableForSockets,
+  type BalancerConfig,
+  maintenanceMapPath,
+  socketPaths,
+} from './config/config.ts'
 import { RequestQueue, listQueuedPools } from './drivers/request-queue.ts'
 import { createServingPoolsQuery } from './drivers/queries.ts'
 import { HaproxyControl } from './drivers/haproxy-control.ts'
@@ -23,7 +28,7 @@ import {
 } from './config/errors.ts'
 import { loadTemplate } from './load-template.ts'
 import { ServerLayout } from './plan/layout.ts'
-import { renderSample } from './plan/static-servers.ts'
+import { renderWithSampleServers } from './plan/static-servers.ts'
 import type { PreviousAgentState } from './apply/adoption.ts'
 import { Reconciler } from './apply/reconciler.ts'
 import type { HaproxySpec } from './drivers/supervised-process.ts'
@@ -62,7 +67,7 @@ export async function startBalancer(
   deps: BalancerDeps,
   signal?: AbortSignal,
 ): Promise<Balancer> {
-  assertRunDir(wantedConfig)
+  assertRunDirUsableForSockets(wantedConfig)
   const { clock, log, haproxyProcess } = deps
   const haproxy = await findHaproxy(wantedConfig.haproxy)
   const running = await findRunningHaproxy(socketPaths(wantedConfig).master, clock)
@@ -76,7 +81,10 @@ export async function startBalancer(
   if (config.configPath !== wantedConfig.configPath)
     log.warn({ reads: config.configPath, configured: wantedConfig.configPath }, OTHER_FILE_WARNING)
   await makeDirectories(config.runDir, config.configPath)
-  await writeIfChanged(maintenancePath(config), maintenanceMap(deps.maintenance ?? new Map(), config))
+  await writeIfChanged(
+    maintenanceMapPath(config),
+    maintenanceMap(deps.maintenance ?? new Map(), config),
+  )
   const paths = { config: config.configPath, ...socketPaths(config) }
   const makeControl = deps.makeControl ?? ((...parts) => new HaproxyControl(...parts))
   const control = makeControl(haproxy, paths, clock, log)
@@ -86,7 +94,7 @@ export async function startBalancer(
   const wasHaproxyRunning = running !== undefined
   const savedServers = layout.hasUserTemplate ? await control.readSavedServers() : undefined
   if (wasHaproxyRunning) await adoptHaproxy(control, reconciler, savedServers)
-  else await writeFirstFile(control, reconciler, savedServers, log)
+  else await writeInitialConfigFile(control, reconciler, savedServers, log)
   await using scope = new Scope()
   const queryServingPools = createServingPoolsQuery(socketPaths(config), clock)
   // The request queue provides the sockets on which requests wait while a pool has no server.
@@ -129,7 +137,7 @@ async function loadTemplateOrLastFile(
   try {
     return { render: await loadTemplate(config), startProblem: undefined }
   } catch (failure) {
-    const lastFile = await control.adoptFile()
+    const lastFile = await control.adoptConfigFile()
     if (lastFile === undefined || !(failure instanceof TemplateError)) throw failure
     log.error({ error: failure.message }, BROKEN_TEMPLATE_MESSAGE)
     const startProblem = {
@@ -159,13 +167,13 @@ async function adoptHaproxy(
  * Writes the configuration file for a new HAProxy. If HAProxy rejects the file or the disk is full, the
  * last working file is kept.
  */
-async function writeFirstFile(
+async function writeInitialConfigFile(
   control: HaproxyControl,
   reconciler: Reconciler,
   savedServers: PreviousAgentState['savedServers'],
   log: Log,
 ): Promise<void> {
-  const lastFile = await control.adoptFile()
+  const lastFile = await control.adoptConfigFile()
   const text = lastFile ?? ''
   reconciler.adoptPreviousState({
     text,
@@ -227,7 +235,7 @@ export async function assertStartable(
   config: BalancerConfig,
   { clock, log }: { readonly clock: Clock; readonly log: Log },
 ): Promise<void> {
-  assertRunDir(config)
+  assertRunDirUsableForSockets(config)
   const haproxy = await findHaproxy(config.haproxy)
   const paths = { config: config.configPath, ...socketPaths(config) }
   const running = await findRunningHaproxy(paths.master, clock)
@@ -264,6 +272,6 @@ export async function renderPreviewFiles(
   const render = await loadTemplate(config)
   return {
     first: await renderFileWithoutServers(config, render),
-    sample: renderSample(render, config).text,
+    sample: renderWithSampleServers(render, config).text,
   }
 }

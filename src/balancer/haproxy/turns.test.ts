@@ -218,7 +218,11 @@ test("with client_limits off, all of a client's uploads reach the server", async
  * balancer probe the server.
  */
 function sample({ balancer }: Awaited<ReturnType<typeof siteThatHolds>>): true {
-  balancer.addSample({ spanMs: 1_000, servers: [], pools: new Map([['web', { queued: 0, open: 1 }]]) })
+  balancer.addTrafficSample({
+    spanMs: 1_000,
+    servers: [],
+    pools: new Map([['web', { queued: 0, open: 1 }]]),
+  })
   return true
 }
 

@@ -33,7 +33,7 @@ const REPORTED_MAX = 10
  */
 export async function findUnusedSettings(config: BalancerConfig, render: Render): Promise<string[]> {
   const file = render(exampleData(config))
-  const userTemplateUses = createUsageTest(render, config)
+  const userTemplateUses = createSettingUsageTest(render, config)
   let builtInTemplateUses: SettingUsageTest | undefined
   const unused: string[] = []
   for (const path of config.writtenSettings ?? []) {
@@ -42,7 +42,7 @@ export async function findUnusedSettings(config: BalancerConfig, render: Render)
     // the number of pools.
     const pool = path[0] === 'pools' ? path[1] : undefined
     if (userTemplateUses(path, pool) || takesEffectThroughAgent(path, config, file)) continue
-    builtInTemplateUses ??= createUsageTest(
+    builtInTemplateUses ??= createSettingUsageTest(
       await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config, true),
       config,
     )
@@ -58,7 +58,7 @@ export async function findUnusedSettings(config: BalancerConfig, render: Render)
  */
 type SettingUsageTest = (path: Path, onlyPool?: string) => boolean
 
-function createUsageTest(render: Render, fullConfig: BalancerConfig): SettingUsageTest {
+function createSettingUsageTest(render: Render, fullConfig: BalancerConfig): SettingUsageTest {
   const outputs = new Map<string | undefined, string | undefined>()
   return (path, onlyPool) => {
     const pools = Object.entries(fullConfig.pools).filter(([name]) => name === (onlyPool ?? name))

@@ -11,7 +11,7 @@ import { preview } from '../../../test/support/preview.ts'
 import { systemClock } from '../../base/tools/index.ts'
 import { type BalancerConfig, chrootPath, queuePath, socketPaths } from './config/config.ts'
 import { linkSyslog, makeDirectories } from './drivers/config-files.ts'
-import { findHaproxy, findMaster, findWorkerUser, showProcesses } from './drivers/haproxy-process.ts'
+import { findHaproxy, findMaster, findWorkerUser, queryProcesses } from './drivers/haproxy-process.ts'
 import { buildHaproxySpec } from './start.ts'
 import { eventually, until } from '../../../test/harness/wait.ts'
 
@@ -56,7 +56,7 @@ test("an HAProxy that runs entirely as root is adopted, and its new workers don'
   await until(() => balancer.status().reloads === 1)
   await until(
     async () =>
-      (await showProcesses(socketPaths(config).master, systemClock)).oldWorkerPids.length === 0,
+      (await queryProcesses(socketPaths(config).master, systemClock)).oldWorkerPids.length === 0,
   )
   const [newWorker] = await workersOf(config)
   expect(newWorker).toEqual(await isolation(config))
@@ -140,7 +140,7 @@ function workersOf(config: BalancerConfig) {
 
 /** @throws if a worker exits while it is being inspected, or if no worker has started yet */
 async function readWorkers(config: BalancerConfig) {
-  const { workerPid, oldWorkerPids } = await showProcesses(socketPaths(config).master, systemClock)
+  const { workerPid, oldWorkerPids } = await queryProcesses(socketPaths(config).master, systemClock)
   return [workerPid as number, ...oldWorkerPids].map(pid => {
     const status = readFileSync(`/proc/${pid}/status`, 'utf8')
     const idOf = (kind: string) => Number(new RegExp(`^${kind}:\\s+(\\d+)`, 'm').exec(status)?.[1])

@@ -69,7 +69,7 @@ async function twoBalancers() {
       clock.advance(1_000)
       a.count(ofA)
       b.count(ofB)
-      await a.exchange.refreshFromOthers(false)
+      await a.exchange.refreshFromOtherBalancers(false)
     }
     const counts = a.exchange.latestFromOthers().get('b')
     if (typeof counts !== 'object') return counts

@@ -12,7 +12,7 @@ import type { Metrics } from './metrics.ts'
 import {
   ALL_POOLS,
   emptyRollup,
-  emptyTally,
+  emptyRequestTotals,
   type LoadCounters,
   type Rollup,
   sampleToRollup,
@@ -62,7 +62,7 @@ interface PeerQueryState {
 const BALANCERS_MAX = 16
 /** The timeout for a response. It is short because a person is waiting for the result. */
 const RESPONSE_TIMEOUT_MS = 3_000
-/** The longest time that `refreshFromOthers` waits. A response that arrives later is still stored. */
+/** The longest time that `refreshFromOtherBalancers` waits. A response that arrives later is still stored. */
 const WAIT_MS = 500
 /**
  * How long a response stays valid after the next response is due, so that one late response doesn't
@@ -120,7 +120,7 @@ export class CountsExchange {
   async collectForRange(query: MetricQuery): Promise<AllCounts> {
     const [own, others] = await Promise.all([
       this.#readLocalCounts(query),
-      askForCounts(this.#deps, query),
+      askBalancersForCounts(this.#deps, query),
     ])
     return new Map([[this.#deps.serf.local().name, own], ...others])
   }
@@ -132,7 +132,7 @@ export class CountsExchange {
    * @param servers Whether to ask for per-server counts as well.
    * @param purpose If set, an alert is raised when a load balancer can't be asked.
    */
-  async refreshFromOthers(servers: boolean, purpose?: 'scale'): Promise<void> {
+  async refreshFromOtherBalancers(servers: boolean, purpose?: 'scale'): Promise<void> {
     const { clock } = this.#deps
     const questions = this.#peerQueries
     const names = listOtherBalancers(this.#deps).flatMap(({ name, absence }) => (absence ? [] : name))
@@ -151,18 +151,18 @@ export class CountsExchange {
     }
     await Promise.all(
       [...questions.values()].flatMap(({ pending, askedAtMs }) =>
-        pending ? this.#wait(pending.response, askedAtMs) : [],
+        pending ? this.#waitForResponse(pending.response, askedAtMs) : [],
       ),
     )
   }
 
   /**
    * Returns the latest counts of all load balancers. The counts of other load balancers come from
-   * earlier calls to `refreshFromOthers`.
+   * earlier calls to `refreshFromOtherBalancers`.
    */
-  latestFromAll(servers: boolean): AllCounts {
+  latestFromAll(withServers: boolean): AllCounts {
     return new Map([
-      [this.#deps.serf.local().name, this.#latestLocalCounts(servers)],
+      [this.#deps.serf.local().name, this.#latestLocalCounts(withServers)],
       ...this.latestFromOthers(),
     ])
   }
@@ -195,7 +195,7 @@ export class CountsExchange {
     if (question.pending?.servers === servers) question.pending = undefined
   }
 
-  async #wait(response: Promise<unknown>, askedAtMs: number): Promise<void> {
+  async #waitForResponse(response: Promise<unknown>, askedAtMs: number): Promise<void> {
     const { clock } = this.#deps
     const done = new AbortController()
     const timeout = sleep(clock, Math.max(0, askedAtMs + WAIT_MS - clock.nowMs()), done.signal)
@@ -249,7 +249,7 @@ export class CountsExchange {
  * Asks all other load balancers for their counts for a time range. This node doesn't have to be a load
  * balancer itself. Never throws.
  */
-export async function askForCounts(deps: AskDeps, query: MetricQuery): Promise<AllCounts> {
+export async function askBalancersForCounts(deps: AskDeps, query: MetricQuery): Promise<AllCounts> {
   const asked = listOtherBalancers(deps).map(
     async ({ name, absence }) => [name, absence ?? (await askBalancer(deps, name, query))] as const,
   )
@@ -316,7 +316,7 @@ function buildRateTally(
   const timed = ms === undefined ? 0 : requests || 1
   const timedMs = timed * (ms ?? 0)
   return {
-    ...emptyTally(),
+    ...emptyRequestTotals(),
     ...load,
     requests,
     failed,

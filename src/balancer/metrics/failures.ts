@@ -119,7 +119,7 @@ export function isAbandoned({ ending, status, durationMs }: AccessRecord): boole
  * Returns true if one of Muster's default limits refused the request, or delayed it until the client
  * gave up.
  */
-export function isOverLimit({ isLimited, ending, durationMs }: AccessRecord): boolean {
+export function hasHitDefaultLimit({ isLimited, ending, durationMs }: AccessRecord): boolean {
   return isLimited === true && (ending === 'PR' || durationMs >= GAVE_UP_MS_MIN)
 }
 
@@ -143,7 +143,7 @@ export function isAbortedByServer({ ending, status }: AccessRecord): boolean {
  * Returns true if one of the operator's `deny` or `tarpit` rules responded with a 5xx. `PR` with status
  * 500 doesn't count, because HAProxy also logs that when it fails to rewrite a header.
  */
-export function isDenied({ ending, status }: AccessRecord): boolean {
+export function isDeniedWith5xx({ ending, status }: AccessRecord): boolean {
   return (ending === 'PT' && status >= 500) || (ending === 'PR' && status > 500)
 }
 
@@ -193,17 +193,20 @@ export function redactRequest({ method, path }: AccessRecord): Pick<RequestFailu
  * merged again. This way, a flood of different paths can't push a status or a server out of the list.
  */
 export function mergeFailures(failures: readonly RequestFailure[], countMax: number): RequestFailure[] {
-  const merged = mergeSimilar(failures)
+  const merged = mergeSimilarFailures(failures)
   if (merged.length <= countMax) return merged
   const named = merged.filter(({ path }) => path !== ANY).slice(0, Math.floor(countMax * 0.75))
   const isNamed = new Set(named)
   const rare = merged.flatMap(failure =>
     isNamed.has(failure) ? [] : { ...failure, method: ANY, path: ANY },
   )
-  return mergeSimilar([...named, ...mergeSimilar(rare).slice(0, countMax - named.length)])
+  return mergeSimilarFailures([
+    ...named,
+    ...mergeSimilarFailures(rare).slice(0, countMax - named.length),
+  ])
 }
 
-function mergeSimilar(failures: readonly RequestFailure[]): RequestFailure[] {
+function mergeSimilarFailures(failures: readonly RequestFailure[]): RequestFailure[] {
   const alike = new Map<string, RequestFailure>()
   for (const failure of failures) {
     const key = `${failure.code} ${failure.status} ${failure.method} ${failure.path} ${failure.server}`
@@ -219,11 +222,11 @@ function mergeSimilar(failures: readonly RequestFailure[]): RequestFailure[] {
 
 function classifyFailure(request: AccessRecord): FailureCode | undefined {
   const { status, ending, server } = request
-  if (isOverLimit(request)) return 'limited'
+  if (hasHitDefaultLimit(request)) return 'limited'
   if (isFailedGrpcCall(request)) return 'call-failed'
   if (isAbandoned(request)) return 'given-up'
   const isCutShort = ending === 'SD' ? status !== 101 : status < 0 && /^[SsPRI][QCH]$/.test(ending)
-  if ((status < 500 && !isCutShort) || isDenied(request)) return undefined
+  if ((status < 500 && !isCutShort) || isDeniedWith5xx(request)) return undefined
   if (server === undefined && status === 503 && ending !== 'sQ') return 'no-server'
   return (
     (server === undefined && ending === '--' ? undefined : CODE_BY_TERMINATION_STATE[ending]) ?? 'other'

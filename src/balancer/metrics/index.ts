@@ -5,12 +5,12 @@
  * it doesn't change anything or make any decisions.
  */
 export { AccessLogReader } from './access-log-reader.ts'
-export { type AllCounts, askForCounts, CountsExchange } from './exchange.ts'
+export { type AllCounts, askBalancersForCounts, CountsExchange } from './exchange.ts'
 export {
   type RequestFailure,
   isAbandoned,
   isFailedGrpcCall,
-  isOverLimit,
+  hasHitDefaultLimit,
   mergeFailures,
   redactRequest,
   toClientKey,
@@ -18,9 +18,9 @@ export {
 export { countUpTo, computePercentiles } from './histogram.ts'
 export { Metrics } from './metrics.ts'
 export {
-  addTally,
+  addRequestTotals,
   ALL_POOLS,
-  emptyTally,
+  emptyRequestTotals,
   type LoadCounters,
   POOLS_MAX,
   type Rollup,

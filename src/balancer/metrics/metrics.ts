@@ -172,7 +172,7 @@ export class Metrics {
   async #takeSample(): Promise<void> {
     const isFirst = this.#lastAtMs === undefined
     try {
-      const sample = await this.#read()
+      const sample = await this.#readSample()
       if (isFirst) return
       this.#updatePoolSeries(sample)
       this.#updateServerSeries(sample)
@@ -188,7 +188,7 @@ export class Metrics {
     }
   }
 
-  async #read(): Promise<Sample> {
+  async #readSample(): Promise<Sample> {
     const { clock, notableClients } = this.#deps
     const areClientsDue = this.#sampleCount % CLIENTS_INTERVAL_S === 1
     const clients = areClientsDue ? await notableClients() : undefined

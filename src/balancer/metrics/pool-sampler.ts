@@ -7,9 +7,9 @@ import {
   toRequestFailure,
   isAbandoned,
   isAbortedByServer,
-  isDenied,
+  isDeniedWith5xx,
   isFailedGrpcCall,
-  isOverLimit,
+  hasHitDefaultLimit,
   isUnsent400,
   type RequestFailure,
   mergeFailures,
@@ -63,7 +63,7 @@ export class PoolSampler {
     Pick<Sample, 'pools' | 'noPool' | 'refused' | 'earlyEnds' | 'timed' | 'isSampled'>
   > {
     const backends = await this.#readCounters()
-    const changes = this.#computeChanges(backends)
+    const changes = this.#computeCounterChanges(backends)
     const waitingBefore = this.#waiting
     const waiting = this.#deps.balancer.countWaitingRequests()
     this.#last = new Map(backends.map(row => [row.backend, row]))
@@ -112,7 +112,7 @@ export class PoolSampler {
    * @throws RuntimeSocketError
    */
   async countNewFailures(pool?: string): Promise<number> {
-    const changes = this.#computeChanges(await this.#readCounters())
+    const changes = this.#computeCounterChanges(await this.#readCounters())
     const isCounted = ({ backend }: Change) => pool === undefined || this.#poolOf(backend) === pool
     return sumOf(changes.filter(isCounted), this.#hasLog ? 'failedAtOnce' : 'failed')
   }
@@ -129,14 +129,14 @@ export class PoolSampler {
       doubtful: sumOf(rows, 'denied') - count(({ ending, status }) => ending === 'PR' && status < 500),
       // Requests that a rule denied with a 5xx aren't failures. Count them from both the log and
       // HAProxy's counters and take the higher number, because log lines can be late or dropped.
-      wrong: Math.max(count(isDenied), sumOf(rows, 'deniedErrors')),
+      wrong: Math.max(count(isDeniedWith5xx), sumOf(rows, 'deniedErrors')),
     })
     const clientErrors = this.#subtractMiscounted(`${pool} 4xx`, {
       counted: sumOf(rows, 'clientErrors'),
       doubtful: sumOf(rows, 'clientAborts'),
       wrong: count(isUnsent400),
     })
-    const limited = count(isOverLimit)
+    const limited = count(hasHitDefaultLimit)
     const failed =
       failedAtOnce + limited + abandoned + count(isAbortedByServer) + count(isFailedGrpcCall)
     return { failed, abandoned, limited, clientErrors }
@@ -156,7 +156,7 @@ export class PoolSampler {
     return confirmed
   }
 
-  #computeChanges(backends: readonly BackendTotals[]): Change[] {
+  #computeCounterChanges(backends: readonly BackendTotals[]): Change[] {
     return backends.map(row =>
       computeCounterChange(this.#last ? this.#last.get(row.backend) : row, row),
     )

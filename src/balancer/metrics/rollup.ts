@@ -144,13 +144,13 @@ export function sampleToRollup({
   timed = [],
 }: Sample): Rollup {
   const responsesByPool = groupBy(timed, ({ pool }) => pool)
-  const all = sampleToTally(noPool, []) ?? emptyTally()
+  const all = sampleToTally(noPool, []) ?? emptyRequestTotals()
   const tallies = new Map([[ALL_POOLS, all]])
   for (const [pool, sample] of pools) {
     const tally = sampleToTally(sample, responsesByPool.get(pool) ?? [])
     if (tally === undefined) continue
     tallies.set(pool, tally)
-    addTally(all, withoutPaths(tally))
+    addRequestTotals(all, withoutPaths(tally))
   }
   if (tallies.size === 1 && all.requests === 0) tallies.clear()
   return { atMs: wallMs, measuredMs: spanMs, isSampled, pools: tallies }
@@ -186,7 +186,7 @@ export function emptyRollup(atMs: number): Rollup {
   return { atMs, measuredMs: 0, isSampled: false, pools: new Map() }
 }
 
-export function emptyTally(): RequestTotals {
+export function emptyRequestTotals(): RequestTotals {
   return { ...ZERO_NUMBERS, times: new Map(), failures: [], slow: [] }
 }
 
@@ -204,9 +204,9 @@ export function addRollup(
   for (const [pool, whole] of rollup.pools) {
     const part = selectPart(whole, pool)
     if (part === undefined || (!sum.pools.has(pool) && sum.pools.size >= POOLS_MAX)) continue
-    const before = sum.pools.get(pool) ?? emptyTally()
+    const before = sum.pools.get(pool) ?? emptyRequestTotals()
     const waiting = Math.max(before.waiting, part.waiting)
-    sum.pools.set(pool, Object.assign(addTally(before, part), { waiting }))
+    sum.pools.set(pool, Object.assign(addRequestTotals(before, part), { waiting }))
   }
 }
 
@@ -217,12 +217,12 @@ export function sumAcrossBalancers(
   const sums = new Map<string, RequestTotals>()
   for (const rollup of rollups)
     for (const [name, tally] of rollup?.pools ?? [])
-      sums.set(name, addTally(sums.get(name) ?? emptyTally(), tally))
+      sums.set(name, addRequestTotals(sums.get(name) ?? emptyRequestTotals(), tally))
   return sums
 }
 
 /** Adds `tally` to `sum` in place, and returns `sum`. Both tallies must cover the same period. */
-export function addTally(sum: RequestTotals, tally: RequestTotals): RequestTotals {
+export function addRequestTotals(sum: RequestTotals, tally: RequestTotals): RequestTotals {
   const windowMs = Math.max(sum.windowMs, tally.windowMs)
   for (const name of NUMBER_FIELDS) sum[name] += tally[name]
   sum.windowMs = windowMs

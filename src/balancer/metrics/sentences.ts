@@ -37,6 +37,6 @@ const ABSENCES = {
 /** The reason why a load balancer's traffic is missing from the metrics. */
 export type MissingTrafficReason = keyof typeof ABSENCES
 
-export function absenceText(absence: MissingTrafficReason): string {
+export function missingTrafficText(absence: MissingTrafficReason): string {
   return ABSENCES[absence]
 }

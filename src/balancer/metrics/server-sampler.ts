@@ -189,7 +189,7 @@ export class ServerSampler {
       long: sumOf(sessions, 'long'),
       tunnels: sumOf(sessions, 'tunnels'),
       queued: sumOf(rows, 'queued'),
-      meanMs: computeMeanMs(rows),
+      meanMs: computeMeanResponseMs(rows),
       backends: rows.map(({ backend, server, requests, open, maxconn, isCheckLate }, i) => ({
         backend,
         server,
@@ -245,7 +245,7 @@ function isInMaintenance({ status }: ServerCounters): boolean {
  * Returns a server's mean response time over its backends, weighted by their numbers of responses. If there
  * were no responses, returns the highest mean.
  */
-function computeMeanMs(rows: readonly ServerCounters[]): number {
+function computeMeanResponseMs(rows: readonly ServerCounters[]): number {
   const responses = sumOf(rows, 'responses')
   if (responses === 0) return Math.max(...rows.map(({ meanMs }) => meanMs))
   return Math.round(rows.reduce((sum, row) => sum + row.meanMs * row.responses, 0) / responses)

@@ -138,21 +138,21 @@ export class TrafficStore implements AsyncDisposable {
     const linesMax = STEPS['7d'].stepMs / finest.stepMs + 100
     await this.#read(finest, line => lastLines.push(line) > linesMax && lastLines.shift())
     const rollups = lastLines.flatMap(line => parseRollupLine(line) ?? [])
-    for (const rollup of rollups) this.#addRecent(rollup)
+    for (const rollup of rollups) this.#addToRecentSum(rollup)
     for (const tier of longer) {
       const stepOf = (atMs: number) => startOfStep(atMs, tier.stepMs)
       const lastStep = stepOf(rollups.at(-1)?.atMs ?? 0)
       let isWritten = false
       await this.#read(tier, line => (isWritten = stepOf(parseLineTime(line)) === lastStep))
       if (isWritten) continue
-      for (const rollup of rollups) if (stepOf(rollup.atMs) === lastStep) this.#addTo(tier, rollup)
+      for (const rollup of rollups) if (stepOf(rollup.atMs) === lastStep) this.#addToTier(tier, rollup)
     }
   }
 
   /** Adds the rollup of one sample to every resolution. */
   add(rollup: Rollup): void {
-    for (const tier of this.#tiers) this.#addTo(tier, rollup)
-    this.#addRecent(rollup)
+    for (const tier of this.#tiers) this.#addToTier(tier, rollup)
+    this.#addToRecentSum(rollup)
   }
 
   /** Returns the counts of the last 5 minutes, from memory. */
@@ -196,10 +196,10 @@ export class TrafficStore implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await this.#write(this.#tiers[0] as Tier)
+    await this.#saveOpenRollup(this.#tiers[0] as Tier)
   }
 
-  #addRecent(rollup: Rollup): void {
+  #addToRecentSum(rollup: Rollup): void {
     const sum = this.#recentSum()
     if (rollup.atMs < sum.atMs || rollup.atMs >= sum.atMs + RECENT_MS) return
     addRollup(sum, rollup, withoutPaths)
@@ -221,14 +221,14 @@ export class TrafficStore implements AsyncDisposable {
     return this.#recent
   }
 
-  #addTo(tier: Tier, rollup: Rollup): void {
+  #addToTier(tier: Tier, rollup: Rollup): void {
     const { open, stepMs } = tier
     if (open && startOfStep(open.atMs, stepMs) !== startOfStep(rollup.atMs, stepMs))
-      void this.#write(tier)
+      void this.#saveOpenRollup(tier)
     addRollup((tier.open ??= emptyRollup(rollup.atMs)), rollup)
   }
 
-  async #write(tier: Tier): Promise<void> {
+  async #saveOpenRollup(tier: Tier): Promise<void> {
     const { open } = tier
     tier.open = undefined
     if (open === undefined) return

@@ -14,7 +14,13 @@ export {
   type DetectionSettings,
   type Detection,
 } from './outlier-detection.ts'
-export { failsMoreOften, isBusy, type Outlier, OUTLIER_CAUSES, type Traffic } from './outliers.ts'
+export {
+  hasSignificantlyHigherFailureRate,
+  isBusy,
+  type Outlier,
+  OUTLIER_CAUSES,
+  type Traffic,
+} from './outliers.ts'
 export {
   matchesName,
   toMemberName,

@@ -229,7 +229,7 @@ export class OutlierDetection {
     for (const pool of groupBy(servers, ({ wanted }) => wanted.pool).values()) {
       const shares = pool.map(({ key, wanted: { weight } }) => ({
         weight,
-        share: this.#slowServers.shareOf(key),
+        share: this.#slowServers.trafficShareOf(key),
       }))
       for (const [i, weight] of computeScaledWeights(shares).entries())
         (pool[i] as Server).weight = weight
@@ -245,7 +245,7 @@ export class OutlierDetection {
       if (outlier !== undefined) reports.push({ detector: 'outlier', pool, server, ...outlier })
       if (reason.code === 'ejected-flapping')
         reports.push({ detector: 'flapping', pool, server, forMs: reason.forMs })
-      const share = this.#slowServers.shareOf(key)
+      const share = this.#slowServers.trafficShareOf(key)
       if (share < 1) reports.push({ detector: 'slow server', pool, server, share })
     }
     return [...reports, ...this.#silentPools, ...findMassDisappearances(servers)]

@@ -246,7 +246,7 @@ export class Outliers {
     const keys = new Set(servers.map(({ key }) => key))
     for (const key of this.#histories.keys()) if (!keys.has(key)) this.#histories.delete(key)
     for (const key of keys) if (!this.#histories.has(key)) this.#histories.set(key, newHistory())
-    const limits = computeLimits([...this.#histories.values()], settings)
+    const limits = computeTimeLimits([...this.#histories.values()], settings)
     const all = servers.map(server => ({
       history: this.#histories.get(server.key) as ServerHistory,
       ...server,
@@ -303,7 +303,8 @@ export class Outliers {
         (isExemptFromLimit || ejectionsLeft > 0) && healthyCount > (isHealthy(history) ? 1 : 0)
       if (history.ejection !== undefined && (!mayEject || isEjectionOver(history, nowMs)))
         endEjection(history, nowMs)
-      else if (mayEject) history.ejection ??= startEjectionIfWorse(history, peerCount, limits, nowMs)
+      else if (mayEject)
+        history.ejection ??= startEjectionIfWorseThanPeers(history, peerCount, limits, nowMs)
       history.verdict =
         evaluateHang(history, mayEject, limits, nowMs) ?? evaluateTimedEjection(history, nowMs)
       if (isEjected(history) && !isExemptFromLimit) ejectionsLeft--
@@ -316,13 +317,13 @@ export class Outliers {
   }
 }
 
-type Limits = ReturnType<typeof computeLimits>
+type Limits = ReturnType<typeof computeTimeLimits>
 
 /**
  * Computes the time limits for evaluating a pool's servers. The limits grow with the pool's mean
  * response time.
  */
-function computeLimits(
+function computeTimeLimits(
   all: readonly ServerHistory[],
   { checkMs, serverMs, canClientsChoose = false }: OutlierSettings,
 ) {
@@ -374,7 +375,7 @@ function evaluateTimedEjection(history: ServerHistory, nowMs: number): Outlier |
  * Starts and returns an ejection if the server has too many errors or unanswered requests compared with
  * its peers. Returns undefined otherwise.
  */
-function startEjectionIfWorse(
+function startEjectionIfWorseThanPeers(
   history: ServerHistory,
   peerCount: number,
   { stallMs, serverMs, canClientsChoose }: Limits,
@@ -455,14 +456,21 @@ function endEjection(history: ServerHistory, nowMs: number): void {
 function isWorseThanPeers(comparison: Comparison, peerCount: number): boolean {
   const { bad, good, peersGood } = comparison
   if (bad < ERRORS_MIN || peersGood < ERRORS_MIN) return false
-  return good <= (GOOD_SHARE_MAX * peersGood) / peerCount && failsMoreOften(comparison)
+  return (
+    good <= (GOOD_SHARE_MAX * peersGood) / peerCount && hasSignificantlyHigherFailureRate(comparison)
+  )
 }
 
 /**
  * Returns true if a server's rate of bad requests exceeds its peers' rate by a statistically
  * significant margin.
  */
-export function failsMoreOften({ bad, good, peersBad: signed, peersGood }: Comparison): boolean {
+export function hasSignificantlyHigherFailureRate({
+  bad,
+  good,
+  peersBad: signed,
+  peersGood,
+}: Comparison): boolean {
   // `peersBad` can be negative, because it may be computed as requests minus good responses, and some
   // of those responses can belong to requests from before the compared period.
   const peersBad = Math.max(0, signed)

@@ -121,7 +121,7 @@ export class ServerTable {
    * Returns true if all of a pool's servers are known, because the pool gets its servers only from
    * lists and every list has been read.
    */
-  isFullyListed(pool: string): boolean {
+  knowsAllServersOfPool(pool: string): boolean {
     const lists = this.lists.get(pool)
     return lists !== undefined && !lists.hasCluster && lists.unread === undefined
   }
@@ -151,10 +151,10 @@ export class ServerTable {
         chooseEndpointOwner(announced.get(key), server, this.#servers.get(key)?.wanted.name),
       )
     }
-    for (const [key, server] of announced) this.#updateAnnounced(key, server, nowMs)
+    for (const [key, server] of announced) this.#applyServerAnnouncement(key, server, nowMs)
     for (const [key, server] of this.#servers)
-      if (!announced.has(key)) this.#updateUnannounced(server, members, nowMs)
-    this.#markTakenAddresses()
+      if (!announced.has(key)) this.#updateUnannouncedLiveness(server, members, nowMs)
+    this.#markPoolsWithReusedAddresses()
     this.#updateNeverClaimedKeys()
     if (2 * this.#neverClaimedKeys.size <= this.#adoptedCount) this.#halfClaimedAtMs ??= nowMs
   }
@@ -325,7 +325,7 @@ export class ServerTable {
     }
   }
 
-  #updateAnnounced(key: string, wanted: WantedServer, nowMs: number): void {
+  #applyServerAnnouncement(key: string, wanted: WantedServer, nowMs: number): void {
     const server = this.#servers.get(key)
     // An attacker can replay old gossip messages, so a member's servers are added or restored only
     // after the member has responded to a ping.
@@ -351,17 +351,17 @@ export class ServerTable {
    * Marks a pool as changed if it has a server that is no longer alive, and a live member's server now
    * uses the same address. The live server may be in another pool.
    */
-  #markTakenAddresses(): void {
+  #markPoolsWithReusedAddresses(): void {
     const owners = this.#mapEndpointsToAliveServers()
     for (const { liveness, endpoint, wanted } of this.#servers.values())
       if (liveness !== 'alive' && owners.has(endpoint)) this.changedPools.add(wanted.pool)
   }
 
   /** Sets the liveness of a server that is no longer announced, based on the state of its member. */
-  #updateUnannounced(server: Server, members: MemberStates | undefined, nowMs: number): void {
+  #updateUnannouncedLiveness(server: Server, members: MemberStates | undefined, nowMs: number): void {
     if (FINAL_LIVENESS.has(server.liveness)) return
     const { wanted } = server
-    if (isFromServerList(wanted) || this.isFullyListed(wanted.pool))
+    if (isFromServerList(wanted) || this.knowsAllServersOfPool(wanted.pool))
       return this.#setLiveness(server, 'unlisted', nowMs)
     const state =
       members?.get(wanted.name) ?? members?.get(toMemberName(wanted)) ?? members?.get(wanted.host)

@@ -25,7 +25,7 @@ function looks(slow: SlowServers, times: number, responsesMs: readonly number[],
 }
 
 const sharesOf = (slow: SlowServers, count: number) =>
-  Array.from({ length: count }, (_, i) => slow.shareOf(`s${i}`))
+  Array.from({ length: count }, (_, i) => slow.trafficShareOf(`s${i}`))
 
 test('a server that is three times slower than the others gets half of its usual traffic, and later a quarter', () => {
   const slow = new SlowServers()
@@ -61,7 +61,7 @@ test('a slow server gets its full share back when it is fast again, or when only
     for (let i = 0; i < times; i++) {
       const samples = responsesMs.map((responseMs, at) => ({
         responseMs,
-        requests: Math.round(30 * slow.shareOf(`s${at}`)),
+        requests: Math.round(30 * slow.trafficShareOf(`s${at}`)),
       }))
       slow.addSamples(
         samples.map((sample, at) => ({ ...sample, key: `s${at}`, pool: 'web' })),

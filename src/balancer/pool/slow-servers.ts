@@ -76,7 +76,7 @@ export class SlowServers {
   }
 
   /** Returns the fraction of its usual traffic that a server gets: 1, 0.5 or 0.25. */
-  shareOf(key: string): number {
+  trafficShareOf(key: string): number {
     return this.#histories.get(key)?.share ?? 1
   }
 
@@ -133,7 +133,9 @@ export class SlowServers {
   }
 
   #mayHalveShare(key: string, pool: readonly SpeedSample[]): boolean {
-    const slowOthers = pool.filter(sample => sample.key !== key && this.shareOf(sample.key) < 1).length
+    const slowOthers = pool.filter(
+      sample => sample.key !== key && this.trafficShareOf(sample.key) < 1,
+    ).length
     return slowOthers < Math.max(1, Math.floor(pool.length / 3))
   }
 }

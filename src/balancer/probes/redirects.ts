@@ -23,14 +23,14 @@ const REDIRECT_STATUSES = [301, 302, 303, 307, 308]
  * Requests `first` and follows its redirects. Cookies are sent back, because many sites redirect once
  * to set a cookie.
  * @param send Requests a URL. `cookie` is the value of the `Cookie` header, or empty if there is none.
- * @param follows Returns true if a URL belongs to the site, so that a redirect to it should be
+ * @param shouldFollow Returns true if a URL belongs to the site, so that a redirect to it should be
  *   followed.
  * @returns The last response and its URL. After too many redirects, the status is `LOOP_STATUS`.
  */
 export async function followRedirects(
   first: URL,
   send: (url: URL, cookie: string) => Promise<ResponseHead>,
-  follows: (url: URL) => boolean,
+  shouldFollow: (url: URL) => boolean,
 ): Promise<ResponseHead & { readonly url: URL; readonly isLoop?: true }> {
   const cookies = new Map<string, string>()
   for (let url = first, count = 0; ; count++) {
@@ -38,7 +38,7 @@ export async function followRedirects(
     const { location, 'set-cookie': setCookieLines = [] } = response.headers
     const isRedirect = REDIRECT_STATUSES.includes(response.status) && location !== undefined
     const next = isRedirect && URL.canParse(location, url.href) ? new URL(location, url) : undefined
-    if (next === undefined || !/^https?:$/.test(next.protocol) || !follows(next))
+    if (next === undefined || !/^https?:$/.test(next.protocol) || !shouldFollow(next))
       return { ...response, url }
     if (count === REDIRECTS_MAX) return { ...response, url, status: LOOP_STATUS, isLoop: true }
     for (const [pair = ''] of setCookieLines.map(line => line.split(';')))

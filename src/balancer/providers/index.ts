@@ -35,7 +35,7 @@ export const loadTraefikFeed = async () => (await import('./traefik/traefik-feed
 
 export { type ContainerWatcher, watchContainers } from './docker/container-watcher.ts'
 export { DockerProvider } from './docker/docker-provider.ts'
-export { followRoutes, LABELS_ATTACHMENT, routeAlerts } from './docker/follow-routes.ts'
+export { followRoutes, LABELS_ATTACHMENT, listUnsharedRouteAlerts } from './docker/follow-routes.ts'
 export { OtherHosts } from './docker/other-hosts.ts'
 export { GossipProvider } from './gossip/gossip-provider.ts'
 export type { ServerListing, Provider, RegistryAccess } from './provider.ts'

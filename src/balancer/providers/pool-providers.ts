@@ -93,7 +93,7 @@ const SavedServers = z.array(
 
 /**
  * The contents of the state file. `origins` records which configuration each saved list came from, as a
- * hash from `hashListConfig`.
+ * hash from `hashProviderSpec`.
  */
 const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 
@@ -233,7 +233,7 @@ export class PoolProviders implements AsyncDisposable {
     const lastServers = this.#saved.filter(
       server => server.pool === pool && server.source?.provider === name,
     )
-    const isSameList = this.#savedOrigins.includes(hashListConfig(spec))
+    const isSameList = this.#savedOrigins.includes(hashProviderSpec(spec))
     const scope = new Scope()
     const start = starters[name as keyof ProviderStartFunctions] as StartProvider<unknown>
     const provider = await start(
@@ -283,7 +283,7 @@ export class PoolProviders implements AsyncDisposable {
       running.unknown = { problem, sinceMs: unknown?.sinceMs ?? clock.nowMs() }
       return
     }
-    const list = validateList(listing, provider, spec.allowsLoopback || isLoopback(this.#deps.ip))
+    const list = validateServerList(listing, provider, spec.allowsLoopback || isLoopback(this.#deps.ip))
     if (unknown !== undefined) log.info(about, 'a server list is usable again')
     if (list.refused.length > 0 && !isDeepStrictEqual(list.refused, running.last.refused))
       log.warn(
@@ -313,7 +313,7 @@ export class PoolProviders implements AsyncDisposable {
 
   #listConfigHashes(): string[] {
     return this.#running.flatMap(({ spec, hasAnswered }) => {
-      const origin = hashListConfig(spec)
+      const origin = hashProviderSpec(spec)
       return hasAnswered || this.#savedOrigins.includes(origin) ? origin : []
     })
   }
@@ -333,7 +333,7 @@ export class PoolProviders implements AsyncDisposable {
  * Returns an ID for a pool's list, derived from the list's configuration. The ID is a hash, because a
  * command line in `from` may contain a token.
  */
-function hashListConfig({ pool, name, from }: ProviderSpec): string {
+function hashProviderSpec({ pool, name, from }: ProviderSpec): string {
   return createHash('sha256')
     .update(JSON.stringify([pool, name, from]))
     .digest('base64url')
@@ -362,7 +362,7 @@ function listProviderSpecs(
  * Validates a list, and sets `source` on each server. Moves unusable servers to `refused`, and
  * duplicates to `ignored`.
  */
-function validateList(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
+function validateServerList(list: ServerList, { source }: Provider, allowsLoopback: boolean) {
   const servers = new Map<string, WantedServer>()
   const refused = [...(list.refused ?? [])]
   const ignored = [...(list.ignored ?? [])]

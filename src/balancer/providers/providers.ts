@@ -107,7 +107,7 @@ export class Providers {
     const notListed = new Set(excludeServers(current, shutOut))
     this.#closedPoolAlerts = shutOut
       .filter(({ liveness }) => liveness === 'alive')
-      .map(server => closedPoolAlert(server, !notListed.has(server)))
+      .map(server => rejectedMemberServerAlert(server, !notListed.has(server)))
     // A server that was saved before the agent's restart may have been removed from its provider's list
     // while no agent was running. Mark such servers as `unlisted`, so that they are drained.
     const former = excludeServers(current, this.#savedServers).map(markUnlisted)
@@ -164,7 +164,7 @@ function markUnlisted(server: WantedServer): WantedServer {
   return isPresent ? { ...server, liveness: 'unlisted' } : server
 }
 
-function closedPoolAlert(server: WantedServer, isListed: boolean): ProviderAlert {
+function rejectedMemberServerAlert(server: WantedServer, isListed: boolean): ProviderAlert {
   const { host: member, name, pool } = server
   const code = isListed ? 'member-is-listed' : 'pool-without-cluster'
   return { code, member, server: name, address: formatAddress(server), pool }

@@ -127,7 +127,7 @@ export class RegisteredList {
       if (registrar !== this.#registrar) registrar.close?.()
       registrar = this.#registrar
       this.#wake = new AbortController()
-      await this.#send(registrar)
+      await this.#sendInstances(registrar)
       this.#attemptFinished.resolve()
       this.#attemptFinished = deferred()
       // Rejects when woken early.
@@ -136,7 +136,7 @@ export class RegisteredList {
     registrar.close?.()
   }
 
-  async #send(registrar: Registrar): Promise<void> {
+  async #sendInstances(registrar: Registrar): Promise<void> {
     const { list } = registrar
     const { signal } = this.#closed
     for (const [id, { untilMs = Infinity }] of this.#leaving)

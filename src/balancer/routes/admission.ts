@@ -111,7 +111,7 @@ export function admitClaims<T extends BalancerSettings>(
   const sorted = [...served, ...unserved].sort(compareBySpecificity)
   const routes = [
     ...served,
-    ...served.flatMap(route => buildExceptionRoutes(route, sorted)),
+    ...served.flatMap(route => buildRoutesForExcludedPaths(route, sorted)),
     ...unserved.filter(protectsPath),
     ...unserved.filter(route => !protectsPath(route)).slice(0, ROUTES_MAX),
     ...fallbackHosts.slice(0, 4 * ROUTES_MAX).map(host => ({ host, path: null, pool: NO_SITE_POOL })),
@@ -121,7 +121,7 @@ export function admitClaims<T extends BalancerSettings>(
     fallbackHosts.length + served.length === 0 ? [] : findUnusedDefaultPools(configured, facts)
   const settings = withRoutes(
     withNotFoundRules(configured, unusedPools),
-    [...names.buildClosedDomainRoutes(routes), ...routes],
+    [...names.buildRoutesForReservedDomains(routes), ...routes],
     labelPools,
   )
   const titles = new Map(served.toReversed().map(route => [route.pool ?? '', formatRouteTitle(route)]))
@@ -215,7 +215,7 @@ function withRoundRobinIfWeighted(
  * next best route that matches the path, or to `NO_SITE_POOL` if there is none.
  * @param all every route, including the refused ones, with the most specific route first
  */
-function buildExceptionRoutes({ host, except = [] }: Route, all: readonly Route[]): Route[] {
+function buildRoutesForExcludedPaths({ host, except = [] }: Route, all: readonly Route[]): Route[] {
   if (except.length === 0) return []
   const others = all.filter(other => coversHost(other.host, host))
   const poolFor = (path: string) =>
@@ -343,7 +343,7 @@ class DomainPolicy {
    * pool. Without these routes, a wildcard from labels, such as `*.example.org`, would capture those
    * domains.
    */
-  buildClosedDomainRoutes(routes: readonly Route[]): Route[] {
+  buildRoutesForReservedDomains(routes: readonly Route[]): Route[] {
     return this.#own
       .filter(host => this.findRefusal(host, this.#self) === 'host-closed')
       .filter(host => routes.some(route => coversHost(route.host, host)))

@@ -29,13 +29,13 @@ export interface RouteSource {
    * Adds domains to `formerHosts`.
    * @param hosts the domains of the routes that are currently admitted
    */
-  rememberHosts(hosts: readonly string[]): void
+  rememberDomains(hosts: readonly string[]): void
   /**
    * Adds pools to `usedPools`.
    * @param pools the pools in the agent's configuration that currently have a server or are announced
    *   by a member
    */
-  rememberPools(pools: readonly string[]): void
+  recordUsedPools(pools: readonly string[]): void
 }
 
 interface LabelRoutesDeps {
@@ -91,7 +91,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
   }
 
   /** Returns the display name, such as `example.org/api`, of each pool that was created from labels. */
-  titles(): ReadonlyMap<string, string> {
+  poolTitles(): ReadonlyMap<string, string> {
     return this.#nextTitles ?? this.#active.titles
   }
 
@@ -139,7 +139,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     for (const sentence of plan.refusals.slice(0, LOGGED_REFUSALS_MAX).map(routeSentence))
       if (!logged.includes(sentence)) this.#deps.log.warn({}, sentence)
     this.#active = plan
-    this.#deps.source.rememberHosts(plan.hosts)
+    this.#deps.source.rememberDomains(plan.hosts)
     return result
   }
 
@@ -187,7 +187,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
     if (unused.length === 0) return
     const alive = servers.filter(({ liveness }) => liveness === 'alive')
     const used = new Set([...alive.map(({ pool }) => pool), ...emptyPools()])
-    source.rememberPools(unused.filter(pool => used.has(pool)))
+    source.recordUsedPools(unused.filter(pool => used.has(pool)))
   }
 
   /**

@@ -37,7 +37,7 @@ export async function findRefusedRoutes(
         groups.push(group.slice(0, half), group.slice(half))
       else
         for (const claim of group)
-          refused.set(claimKey(claim), `HAProxy refused it: ${extractFirstAlert(refusal)}`)
+          refused.set(claimKey(claim), `HAProxy refused it: ${extractFirstHaproxyError(refusal)}`)
     }
   }
   return refused
@@ -47,7 +47,7 @@ export async function findRefusedRoutes(
  * Returns the first alert in HAProxy's output, without its level, process ID and line number. The line
  * number is useless, because the checked file is not kept.
  */
-function extractFirstAlert(refusal: string): string {
+function extractFirstHaproxyError(refusal: string): string {
   const lines = refusal.split('\n')
   const alert = lines.find(line => line.includes('[ALERT]')) ?? lines[0] ?? ''
   return alert.replace(/^.*\] ?: /, '').slice(0, 200)

@@ -38,7 +38,7 @@ function balancerWith(given: object) {
     const { claims, formerHosts, usedPools } = routes
     const facts = { self: 'lb', dashboardHost: 'ops.own.org', refusedByHaproxy: new Map() }
     const found = admitClaims(own, { ...facts, claims, formerHosts, usedPools })
-    routes.rememberHosts(found.hosts)
+    routes.rememberDomains(found.hosts)
     return found
   }
   return {

@@ -103,7 +103,7 @@ export class RouteClaims implements RouteSource {
    * Adds domains to `formerHosts`, and saves the list.
    * @param hosts the domains of the routes that are currently accepted
    */
-  rememberHosts(hosts: readonly string[]): void {
+  rememberDomains(hosts: readonly string[]): void {
     if (hosts.every(host => this.#formerHosts.includes(host))) return
     const gone = this.#formerHosts.filter(host => !hosts.includes(host))
     this.#formerHosts = [...gone, ...hosts].slice(-ROUTES_MAX)
@@ -121,7 +121,7 @@ export class RouteClaims implements RouteSource {
     this.#changes.notify()
   }
 
-  rememberPools(pools: readonly string[]): void {
+  recordUsedPools(pools: readonly string[]): void {
     if (pools.every(pool => this.#usedPools.includes(pool))) return
     this.#usedPools = [...new Set([...this.#usedPools, ...pools])]
     this.#save()

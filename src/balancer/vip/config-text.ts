@@ -44,7 +44,7 @@ export function toInstanceName(ip: string): string {
  * Returns the content of an instance's priority file. keepalived adds this number to the instance's base
  * priority, which is 1.
  */
-export function priorityText(priority: number): string {
+export function priorityFileText(priority: number): string {
   return `${priority === FAULT ? -254 : priority - 1}\n`
 }
 
@@ -75,7 +75,7 @@ global_defs {
   vrrp_priority -20
   max_auto_priority -1
 }
-${scriptText(settings)}${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
+${vrrpScriptBlockText(settings)}${settings.instances.map(instance => instanceText(instance, settings)).join('')}`
 }
 
 /**
@@ -87,7 +87,7 @@ export function processCheckScriptText({ pid, startTime }: ProcessIdentity): str
   return `read -r stat </proc/${pid}/stat && set -f -- \${stat##*) } && [ "$1" != Z ] && [ "\${20}" = ${startTime} ]\n`
 }
 
-function scriptText({ haproxyCheck, user }: KeepalivedSettings): string {
+function vrrpScriptBlockText({ haproxyCheck, user }: KeepalivedSettings): string {
   if (haproxyCheck === undefined) return ''
   return `
 vrrp_script haproxy {
@@ -170,7 +170,7 @@ export function toNftTableName(ip: string): string {
  * Returns the `nft` commands that delete a virtual IP's forwarding table. They also succeed if the
  * table doesn't exist.
  */
-export function deleteTableText(ip: string): string {
+export function deleteForwardingTableText(ip: string): string {
   return `add table ${toNftTableName(ip)}\ndelete table ${toNftTableName(ip)}\n`
 }
 
@@ -194,7 +194,7 @@ export function forwardingTableText(ip: string, via: VipInterface): string {
     ? ['ip6', 'ipv6_addr', 'ip6 hoplimit', 'icmpv6 type packet-too-big']
     : ['ip', 'ipv4_addr', 'ip ttl', 'icmp type destination-unreachable']
   const client = `${family} saddr . tcp sport . tcp dport`
-  return `${deleteTableText(ip)}table ${toNftTableName(ip)} {
+  return `${deleteForwardingTableText(ip)}table ${toNftTableName(ip)} {
   set opened {
     type ${type} . inet_service . inet_service; size 65535; flags dynamic, timeout; timeout 30s;
   }

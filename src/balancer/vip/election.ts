@@ -255,7 +255,7 @@ export class Election {
     this.#peers.learnFromReports(view.others, nowMs)
     this.#plannedMove.updateStopDeadline(view, nowMs)
     this.#syncActiveState(view, nowMs)
-    const move = this.active.update(this.#collectClaims(view, nowMs), view.others, nowMs)
+    const move = this.active.update(this.#collectActiveClaims(view, nowMs), view.others, nowMs)
     memory.lastActive = this.active.last
     if (memory.active === undefined) this.#updateAsStandby(view, nowMs)
     else this.#updateAsActive(memory.active, view, nowMs)
@@ -279,7 +279,7 @@ export class Election {
   report(nowMs: number): VipReport {
     const { isDraining, active } = this.memory
     const { view, wanted } = this.#lastPass ?? {}
-    const connections = isDraining ? this.#countConnectionsAfterLoss(view, 0) : 0
+    const connections = isDraining ? this.#countConnectionsAfterLosingIp(view, 0) : 0
     const oldestSinceMs = connections ? view?.oldestSinceMs : undefined
     const routedForMs =
       view?.routedSinceMs === undefined ? undefined : Math.round(nowMs - view.routedSinceMs)
@@ -333,7 +333,10 @@ export class Election {
     this.#incomingTransfer = undefined
   }
 
-  #collectClaims({ self, others, gossipClaims, vrrp }: ElectionView, nowMs: number): ActiveClaim[] {
+  #collectActiveClaims(
+    { self, others, gossipClaims, vrrp }: ElectionView,
+    nowMs: number,
+  ): ActiveClaim[] {
     const toClaim = ({ node, active, heardAtMs, offer: transfer }: OtherBalancer) =>
       active === undefined
         ? []
@@ -410,7 +413,7 @@ export class Election {
   #updateDrainState(view: ElectionView, active: OtherBalancer | undefined, nowMs: number): void {
     const isOver = nowMs - (this.#loss?.atMs ?? nowMs) >= DRAIN_MS_MAX
     const open =
-      canDrain(view.self) && !isOver ? this.#countConnectionsAfterLoss(view, DRAIN_MS_MIN) : 0
+      canDrain(view.self) && !isOver ? this.#countConnectionsAfterLosingIp(view, DRAIN_MS_MIN) : 0
     // The connections that remain on this host only work while the active load balancer forwards their
     // packets here. If it forwards packets to a different host, those connections are already broken,
     // so there is nothing left to drain.
@@ -422,7 +425,7 @@ export class Election {
    * Returns the number of open connections. Returns undefined if the latest count is too old: it must
    * have been taken `afterMs` or more after this load balancer lost the virtual IP.
    */
-  #countConnectionsAfterLoss(view: ElectionView | undefined, afterMs: number): number | undefined {
+  #countConnectionsAfterLosingIp(view: ElectionView | undefined, afterMs: number): number | undefined {
     const fromMs = (this.#loss?.atMs ?? Infinity) + afterMs
     return view?.counted !== undefined && view.counted.atMs >= fromMs ? view.counted.open : undefined
   }

@@ -124,7 +124,7 @@ export class HookFailover {
     const former = this.#findSilentPredecessor(others)
     const claimed = this.#mustLeaveTrafficWith(former)
       ? []
-      : this.#listServableNames(this.#operatorMove?.isForced)
+      : this.#listServableIpAndDomains(this.#operatorMove?.isForced)
     const hasChanged = this.#vrrp.advanceState(
       wanted,
       others,
@@ -146,7 +146,7 @@ export class HookFailover {
       isActive,
       isPartitioned: this.#isPartitioned,
       claimed: isContested ? undefined : claimed,
-      repeated: found === undefined ? this.#allNames : this.#listNamesToRepeat(found),
+      repeated: found === undefined ? this.#allNames : this.#listNamesForRepeatedCalls(found),
       unansweredAtMs,
     })
   }
@@ -155,8 +155,8 @@ export class HookFailover {
    * Returns the domains that `takeOver` would not move to this load balancer. Returns undefined if `takeOver`
    * would move nothing at all.
    */
-  listDomainsLeftBehind(isForced: boolean): string[] | undefined {
-    const claimed = this.#listServableNames(isForced)
+  listDomainsTakeoverWouldSkip(isForced: boolean): string[] | undefined {
+    const claimed = this.#listServableIpAndDomains(isForced)
     return claimed?.length ? this.#allNames.filter(name => !claimed.includes(name)) : undefined
   }
 
@@ -251,7 +251,7 @@ export class HookFailover {
    * Returns the entries of `#allNames` that this load balancer may take over. Returns undefined while the
    * probes that determine this are still running.
    */
-  #listServableNames(isForced = false): readonly string[] | undefined {
+  #listServableIpAndDomains(isForced = false): readonly string[] | undefined {
     const { ip } = this.#election
     if (isForced || this.#partition === undefined || (ip !== DNS && !this.#isPartitioned))
       return this.#allNames
@@ -268,7 +268,7 @@ export class HookFailover {
    * the hosts. The other side doesn't even repeat the calls for individual domains, because a hook may
    * move all domains at once.
    */
-  #listNamesToRepeat({ lead, hasMajority, exclusive }: PartitionFindings): readonly string[] {
+  #listNamesForRepeatedCalls({ lead, hasMajority, exclusive }: PartitionFindings): readonly string[] {
     if (hasMajority && lead >= 0) return this.#allNames
     return lead > 0 ? [this.#election.ip, ...exclusive] : []
   }
@@ -278,7 +278,7 @@ export class HookFailover {
     const { node, onArrival, wake } = this.#deps
     const found = this.#isPartitioned ? this.#partition?.found : undefined
     if (found !== undefined && routed.length > 0) {
-      const repeated = this.#listNamesToRepeat(found)
+      const repeated = this.#listNamesForRepeatedCalls(found)
       this.#hasLastWord ||=
         this.#operatorMove !== undefined || this.#allNames.every(name => repeated.includes(name))
     }

@@ -98,7 +98,7 @@ export class OtherBalancers {
   }
 
   freshReports(nowMs: number): Report[] {
-    return this.reports().filter(({ node }) => this.#isFresh(node, nowMs))
+    return this.reports().filter(({ node }) => this.#hasReportedRecently(node, nowMs))
   }
 
   /** Lists the other load balancers whose last report includes the given virtual IP. */
@@ -108,7 +108,7 @@ export class OtherBalancers {
       const { node, health, livePools, obstacle } = report
       const address = report.addresses.find(shared => shared.ip === ip)
       if (address === undefined) return []
-      const isFresh = this.#isFresh(node, nowMs)
+      const isFresh = this.#hasReportedRecently(node, nowMs)
       const state = this.#members.get(node) ?? (isAdopting ? 'alive' : 'left')
       const isPresent = isFresh || state === 'alive'
       return { node, health, livePools, obstacle, heardAtMs, isFresh, isPresent, ...address }
@@ -120,7 +120,7 @@ export class OtherBalancers {
    * the last second.
    */
   listSilentNodes(nowMs: number): string[] {
-    return this.#listAliveNodes().filter(node => !this.#isFresh(node, nowMs))
+    return this.#listAliveNodes().filter(node => !this.#hasReportedRecently(node, nowMs))
   }
 
   /**
@@ -150,7 +150,7 @@ export class OtherBalancers {
     return [...this.#members].flatMap(([node, state]) => (state === 'alive' ? node : []))
   }
 
-  #isFresh(node: string, nowMs: number): boolean {
+  #hasReportedRecently(node: string, nowMs: number): boolean {
     return nowMs - this.heardAtMs(node) < FRESH_MS
   }
 

@@ -262,7 +262,14 @@ const OBSTACLES: Readonly<Record<HandoverBlocker, string>> = {
 }
 
 /** Returns the notification text for traffic that has moved to a load balancer. */
-export function arrivalText({ names, to, from, cause, lacking, mayReturn }: TrafficTakeover): string {
+export function trafficTakeoverText({
+  names,
+  to,
+  from,
+  cause,
+  lacking,
+  mayReturn,
+}: TrafficTakeover): string {
   const back = mayReturn
     ? ' If the other load balancer is still running, it will take the address back.'
     : ''
@@ -302,7 +309,8 @@ export function chooseDisplayedRole({ active }: Address, { name, role, isSilent 
 export function describeBalancerState({ movingTo }: Address, balancer: Balancer): string {
   if (balancer.isSilent) return 'its agent is not responding'
   const move = balancer.role === 'active' ? ifKnown`; moving the address to ${movingTo}` : ''
-  const rest = balancer.isDraining && balancer.connections !== 0 ? `; ${connectionsText(balancer)}` : ''
+  const rest =
+    balancer.isDraining && balancer.connections !== 0 ? `; ${remainingConnectionsText(balancer)}` : ''
   return say`${healthText(balancer.health)}${move}${rest}`
 }
 
@@ -314,13 +322,13 @@ export function describeRemainingVipUse(
   use: { readonly held: number } & Pick<Balancer, 'connections' | 'oldestMs'>,
 ): string {
   if (use.held > 0) return 'it still holds a virtual IP'
-  return use.connections === 0 ? 'it holds no virtual IP' : `it ${connectionsText(use)}`
+  return use.connections === 0 ? 'it holds no virtual IP' : `it ${remainingConnectionsText(use)}`
 }
 
 /**
  * Describes the connections that are still open, for example `still has 14 connections, oldest 3 m`.
  */
-export function connectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
+export function remainingConnectionsText(left: Pick<Balancer, 'connections' | 'oldestMs'>): string {
   if (left.connections === undefined) return 'may still have open connections'
   return say`still has ${count(left.connections, 'connection')}${ifKnown`, oldest ${age(left.oldestMs)}`}`
 }

@@ -287,7 +287,7 @@ export interface SharedAddresses {
    * Calls the listener whenever traffic has moved to this load balancer from another one.
    * @returns a function that removes the listener
    */
-  onTrafficArrival(listener: (arrival: TrafficTakeover) => void): () => void
+  onTrafficTakeover(listener: (arrival: TrafficTakeover) => void): () => void
   /**
    * Returns the load balancer to which `move` would move the virtual IP, or the reason why it would
    * refuse. Changes nothing.

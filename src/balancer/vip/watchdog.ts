@@ -43,14 +43,14 @@ export class Watchdog {
     this.#mismatchSinceMs = differs ? (this.#mismatchSinceMs ?? nowMs) : undefined
     if (!hasAddress) return false
     if (vrrp === undefined) return true // keepalived leaves the virtual IP behind when it is killed
-    const isForeign = vrrp.state !== 'MASTER' && this.#mismatchMs(nowMs) >= FOREIGN_MS
+    const isForeign = vrrp.state !== 'MASTER' && this.#mismatchDurationMs(nowMs) >= FOREIGN_MS
     if (isForeign) this.#removedAtMs = nowMs
     return isForeign
   }
 
   /** True if keepalived's state and the interface have disagreed for more than `MISMATCH_MS_MAX`. */
   isKeepalivedStuck(nowMs: number): boolean {
-    return this.#mismatchMs(nowMs) > MISMATCH_MS_MAX
+    return this.#mismatchDurationMs(nowMs) > MISMATCH_MS_MAX
   }
 
   /**
@@ -70,7 +70,7 @@ export class Watchdog {
     return nowMs - this.#removedAtMs < REMOVAL_SHOWN_MS
   }
 
-  #mismatchMs(nowMs: number): number {
+  #mismatchDurationMs(nowMs: number): number {
     return nowMs - (this.#mismatchSinceMs ?? nowMs)
   }
 }

@@ -61,7 +61,7 @@ function splitReceipt(entry: ReceiptEntry): object[] {
  * Splits a snapshot's servers into groups that each fit into one record. Always returns at least one
  * group.
  */
-export function splitServers(servers: readonly PoolServer[]): object[][] {
+export function splitServersToFitRecords(servers: readonly PoolServer[]): object[][] {
   return splitItems(servers, BODY_BYTES_MAX)
 }
 

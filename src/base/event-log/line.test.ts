@@ -1,7 +1,7 @@
 import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { fitEntryIntoRecords } from './fit-entry.ts'
-import { decodeLine, encodeLine, mayContainText, RECORD_BYTES_MAX, readHead } from './line.ts'
+import { decodeLine, encodeLine, mayContainText, RECORD_BYTES_MAX, parseRecordHead } from './line.ts'
 import { Pools } from './pools.ts'
 import { mentionsSubject } from './query.ts'
 import type { AnyRecord, EventLogEntry, EventLogRecord, ReceiptChange } from './records.ts'
@@ -16,7 +16,7 @@ test('every record is encoded as one line, and is the same after decoding', () =
       const parsed = JSON.parse(JSON.stringify(record({ guard: 'g', what, more }))) as AnyRecord
       const line = encodeLine(parsed)
       expect(line.indexOf(10)).toBe(line.length - 1)
-      expect(readHead(line.subarray(0, -1))).toEqual({ index: 7, at: parsed.at, kind: 'guard' })
+      expect(parseRecordHead(line.subarray(0, -1))).toEqual({ index: 7, at: parsed.at, kind: 'guard' })
       expect(decodeLine(line.subarray(0, -1))).toEqual(parsed)
     }),
   )
@@ -24,20 +24,23 @@ test('every record is encoded as one line, and is the same after decoding', () =
 
 test('a line with random bytes, a flipped bit or a missing end is rejected', () => {
   fc.assert(
-    fc.property(fc.uint8Array({ maxLength: 300 }), bytes => readHead(Buffer.from(bytes)) === undefined),
+    fc.property(
+      fc.uint8Array({ maxLength: 300 }),
+      bytes => parseRecordHead(Buffer.from(bytes)) === undefined,
+    ),
   )
   const line = lineOf(record({ guard: 'g', what: 'it did' }))
   for (let at = 0; at < line.length; at++) {
     const damaged = Buffer.from(line)
     damaged[at] = (damaged[at] as number) ^ 1
-    expect(readHead(damaged), String(at)).toBeUndefined()
-    expect(readHead(line.subarray(0, at))).toBeUndefined()
+    expect(parseRecordHead(damaged), String(at)).toBeUndefined()
+    expect(parseRecordHead(line.subarray(0, at))).toBeUndefined()
   }
 })
 
 test('a record whose index is too large or whose kind is unknown is rejected', () => {
-  expect(readHead(lineOf(record({ index: 2 ** 53 - 1 })))).toBeUndefined()
-  expect(readHead(lineOf(record({ kind: 'future' })))).toBeUndefined()
+  expect(parseRecordHead(lineOf(record({ index: 2 ** 53 - 1 })))).toBeUndefined()
+  expect(parseRecordHead(lineOf(record({ kind: 'future' })))).toBeUndefined()
 })
 
 test('a record that is too long is shortened, and lists the original lengths of the truncated fields', () => {

@@ -39,7 +39,7 @@ export function encodeLine(record: AnyRecord): Buffer {
  * @param line the line without its newline
  * @returns undefined if the line is damaged
  */
-export function readHead(line: Buffer): RecordHead | undefined {
+export function parseRecordHead(line: Buffer): RecordHead | undefined {
   if (line.length > LINE_BYTES_MAX) return undefined
   const match = HEAD.exec(line.toString('latin1', 0, HEAD_BYTES_MAX))
   if (match === null) return undefined
@@ -51,7 +51,7 @@ export function readHead(line: Buffer): RecordHead | undefined {
   return crc32(line.subarray(CHECKSUM_BYTES)) === checksum ? { index, at, kind } : undefined
 }
 
-/** Decodes a line that `readHead` accepts. Returns undefined if its JSON is invalid. */
+/** Decodes a line that `parseRecordHead` accepts. Returns undefined if its JSON is invalid. */
 export function decodeLine(line: Buffer): AnyRecord | undefined {
   try {
     return JSON.parse(line.toString('utf8', CHECKSUM_BYTES)) as AnyRecord

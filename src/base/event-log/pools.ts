@@ -1,4 +1,4 @@
-import { splitServers } from './fit-entry.ts'
+import { splitServersToFitRecords } from './fit-entry.ts'
 import type {
   AnyRecord,
   CheckEntry,
@@ -73,7 +73,7 @@ export class Pools {
   }
 
   snapshot(): Pick<SnapshotRecord, 'part' | 'parts' | 'servers' | 'agent'>[] {
-    const groups = splitServers([...this.#servers.values()]) as PoolServer[][]
+    const groups = splitServersToFitRecords([...this.#servers.values()]) as PoolServer[][]
     const agent = this.#lastAgentEvent === undefined ? {} : { agent: this.#lastAgentEvent }
     return groups.map((servers, i) => ({ part: i + 1, parts: groups.length, ...agent, servers }))
   }

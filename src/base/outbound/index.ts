@@ -16,7 +16,7 @@ export {
   readBooleanEnv,
   readLogin,
   readSmallFile,
-  readTls,
+  readTlsFiles,
   readToken,
   type Tls,
   toTlsOptions,

@@ -105,14 +105,14 @@ export function renderAlertTexts<Fields>(
   type: Pick<AlertType<Fields>, 'description' | 'next'>,
   fields: Fields,
 ) {
-  const next = resolveByFields(type.next, fields)
+  const next = evaluateForFields(type.next, fields)
   return {
-    description: resolveByFields(type.description, fields),
+    description: evaluateForFields(type.description, fields),
     next: typeof next === 'string' ? { advice: next } : { advice: next[0], command: next[1] },
   }
 }
 
-export function resolveByFields<T extends NextStep, Fields>(
+export function evaluateForFields<T extends NextStep, Fields>(
   column: ByFields<T, Fields>,
   fields: Fields,
 ): T {
@@ -129,12 +129,12 @@ interface ShownStep {
  * people can copy it.
  */
 export function alertText(alert: { readonly description: string; readonly next: ShownStep }): string {
-  const line = `${alert.description}. ${stepText(alert.next)}`
+  const line = `${alert.description}. ${nextStepText(alert.next)}`
   // If the description and the next step are both quoted from the same agent, merge
   // `«A» (says web-1). «B» (says web-1)` into `«A. B» (says web-1)`.
   return line.replace(/^(«[^«»]*)» (\(says \S+\))\. «([^«»]*» \2)$/, '$1. $3')
 }
 
-export function stepText({ advice, command }: ShownStep): string {
+export function nextStepText({ advice, command }: ShownStep): string {
   return command === undefined ? advice : `${advice}: ${command}`
 }

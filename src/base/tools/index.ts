@@ -27,12 +27,12 @@ export {
   POOL_ALERT,
   SEVERITIES,
   type Severity,
-  stepText,
+  nextStepText,
   renderAlertTexts,
   type Topic,
   UNWRITABLE_DISK,
   NORMAL_START_MS,
-  resolveByFields,
+  evaluateForFields,
 } from './alert-type.ts'
 export { type Backoff, backoffMs, computeLargeClusterDelayMs } from './backoff.ts'
 export { generateKey } from './drivers/new-key.ts'
@@ -178,7 +178,7 @@ export {
   listProcessIds,
   type ProcessStat,
   tryProcAccess,
-  readProcess,
+  readProcessStat,
   listProcessGroup,
   signalGroup,
   signalProcess,

@@ -35,7 +35,10 @@ export async function showStatus(application: ApplicationSpec, options: OutputOp
     )
 }
 
-export async function showChecks(application: ApplicationSpec, options: OutputOptions): Promise<void> {
+export async function showDoctorChecks(
+  application: ApplicationSpec,
+  options: OutputOptions,
+): Promise<void> {
   const format = resolveOutputFormat(options)
   const facts = await inspectApplication(application, true)
   const { visits, ports } = facts

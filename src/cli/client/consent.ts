@@ -25,7 +25,7 @@ export function findConsentImpliedByYes(refusals: readonly Refusal[]): string[] 
  * Returns true if a terminal is available, and the operator can resolve every one of these refusals by
  * answering a prompt.
  */
-export function canPromptAbout(refusals: readonly Refusal[]): boolean {
+export function canResolveByPrompting(refusals: readonly Refusal[]): boolean {
   return (
     hasTerminal() &&
     refusals.length > 0 &&

@@ -13,7 +13,7 @@ import {
   type Outcome,
   type Plan,
   createPlan,
-  readServerFiles,
+  readWebServerFiles,
   type Refusal,
   releaseText,
   type Remark,
@@ -53,7 +53,12 @@ import {
   readInterpolationVariables,
 } from '../options/application-files.ts'
 import { Terminal } from '../output/terminal.ts'
-import { askForConsent, canPromptAbout, findConsentImpliedByYes, offerToPinHosts } from './consent.ts'
+import {
+  askForConsent,
+  canResolveByPrompting,
+  findConsentImpliedByYes,
+  offerToPinHosts,
+} from './consent.ts'
 import { canOfferToKeepFiles, isAboutWrittenFiles, offerToKeepFiles } from './keep-files-prompt.ts'
 
 export const IGNORE_ERRORS = option(
@@ -135,7 +140,7 @@ async function attemptDeploy(
   file: ApplicationSpec,
 ): Promise<DeployOptions | undefined> {
   const { rollbackTo, remove, restore, imports, clean: isClean = false, isFirst = false } = options
-  const declared = { ...file, serverFiles: readServerFiles() }
+  const declared = { ...file, serverFiles: readWebServerFiles() }
   const { application, unset } =
     rollbackTo || remove || restore
       ? { application: declared, unset: [] }
@@ -182,7 +187,7 @@ async function attemptDeploy(
   }
   const end = await reportOutcome(result.outcome, result.goal, deployment, options, terminal)
   if (isFirst && !signal.aborted && result.outcome === 'failed') printFirstDeployAdvice(terminal)
-  const unprotected = end.isActive ? await findUnprotectedData(intent, deployment, terminal) : []
+  const unprotected = end.isActive ? await checkForDataOutsideVolumes(intent, deployment, terminal) : []
   const written = unprotected.filter(isAboutWrittenFiles)
   const shouldOfferToKeep =
     !options.isKeeping && !imports && !signal.aborted && canOfferToKeepFiles(written, file)
@@ -209,7 +214,7 @@ async function attemptDeploy(
  * Returns the warnings about data that the deployed release has written outside its volumes. Never
  * rejects.
  */
-async function findUnprotectedData(
+async function checkForDataOutsideVolumes(
   intent: Intent,
   deployment: Deployment,
   terminal: Terminal,
@@ -247,7 +252,7 @@ async function handleRefusals(
     refusals.forEach(show)
     return implied
   }
-  if (options.dryRun || !canPromptAbout(refusals)) {
+  if (options.dryRun || !canResolveByPrompting(refusals)) {
     printRefusals(refusals, steps, options, terminal)
     return undefined
   }

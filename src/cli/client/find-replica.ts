@@ -20,11 +20,11 @@ export interface Replica {
 /**
  * Finds the replica behind a server name of the form `HOST:PORT`, as load balancers use it, by asking
  * that host.
- * @returns undefined if `name` doesn't have that form
+ * @returns undefined if `serverName` doesn't have that form
  * @throws NotFoundError if no service on the host uses the port
  */
-export async function findReplica(socket: string, name = ''): Promise<Replica | undefined> {
-  const [, host, port] = /^(.+):(\d+)$/.exec(name) ?? []
+export async function findReplica(socket: string, serverName = ''): Promise<Replica | undefined> {
+  const [, host, port] = /^(.+):(\d+)$/.exec(serverName) ?? []
   const node = await resolveHostName({ socket }, host)
   if (node === undefined) return undefined
   const { services } = await apiRequest(socket, 'GET /v1/status', { node })
@@ -32,7 +32,7 @@ export async function findReplica(socket: string, name = ''): Promise<Replica | 
   if (service === undefined)
     throw new NotFoundError(
       printable(
-        `no service on ${node} currently uses port ${port}; ${shell`muster why ${name}`} shows what happened`,
+        `no service on ${node} currently uses port ${port}; ${shell`muster why ${serverName}`} shows what happened`,
       ),
     )
   const hasOthers = services.some(other => (parseReplicaNumber(service, other.name) ?? 0) > 1)

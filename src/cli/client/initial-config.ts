@@ -77,7 +77,7 @@ export async function generateInitialConfig(
   const project = await exportProjectFiles(`${session.directory}/code`, options.dirty === true)
   const localMachine = await inspectLocalMachine()
   const askIn = createRoundPrompter()
-  const { site, isInUse } = await resolveSite(options)
+  const { site, isInUse } = await chooseNameHostsAndDomain(options)
   for (let round: Round = 'first'; ; ) {
     const draft = new DraftConfig(site, {
       ...localMachine,
@@ -87,7 +87,7 @@ export async function generateInitialConfig(
     await proposeApplication(project, draft, kind)
     const secrets = await chooseSecretsToSave(draft, isInUse)
     for (const [path, text] of Object.entries(draft.files))
-      printMessage(printableLines(`\n# ${path}\n${localMachine.files.text(path) || text}`))
+      printMessage(printableLines(`\n# ${path}\n${localMachine.files.readText(path) || text}`))
     if (options.dryRun) {
       print(printableLines(draft.text().trimEnd()))
       return undefined
@@ -155,7 +155,7 @@ async function inspectLocalMachine() {
       : undefined,
     isTracked: (path: string) =>
       tracked.some(file => `${file}/`.startsWith(posix.join('/', path, '/').slice(1))),
-    saved: Object.keys(parseEnvFile(files.text(VARIABLES_FILE))),
+    saved: Object.keys(parseEnvFile(files.readText(VARIABLES_FILE))),
     exported: Object.keys(process.env),
     nodeMajor: String(Number.parseInt(process.versions.node, 10)),
     random: systemRandom,
@@ -209,7 +209,9 @@ async function chooseSecretsToSave(draft: DraftConfig, isInUse: boolean): Promis
  * Determines the application's name, hosts and domain. `isInUse` is true if the hosts already have an
  * application with that name.
  */
-async function resolveSite(options: InitialConfigOptions): Promise<{ site: Site; isInUse: boolean }> {
+async function chooseNameHostsAndDomain(
+  options: InitialConfigOptions,
+): Promise<{ site: Site; isInUse: boolean }> {
   const { hosts, domain: enteredDomain } = await askForHostsAndDomain(options)
   const domain = enteredDomain.replace('*.', '')
   const survey = async (name: string) =>
@@ -311,7 +313,7 @@ async function writeDraft(
   })
   const append = (path: string, text: string, mode: number) => {
     if (project.isLink(path)) throw new UsageError(`${path} is a symbolic link, so nothing was written`)
-    appendFileSync(path, /[^\n]$/.test(project.text(path)) ? `\n${text}` : text, { mode })
+    appendFileSync(path, /[^\n]$/.test(project.readText(path)) ? `\n${text}` : text, { mode })
   }
   const mustIgnore =
     Object.keys(draft.secrets).length > 0 &&

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { findRiskOfKeeping } from './keep-files-prompt.ts'
+import { findRiskOfKeepingFiles } from './keep-files-prompt.ts'
 
 const on = (host: string, path: string, bytes = 10) => ({
   host,
@@ -19,7 +19,7 @@ test.for([
   ],
   ['a file that only another host reports', [on('b', 'notes.db')], /b will handle all requests/],
 ] as const)('keeping %s is the default only if that is safe', ([, found, doubt]) => {
-  expect(findRiskOfKeeping({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
+  expect(findRiskOfKeepingFiles({ name: 'web', hosts: ['a', 'b'] }, found)).toEqual(
     doubt && expect.stringMatching(doubt),
   )
 })

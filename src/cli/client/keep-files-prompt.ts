@@ -121,7 +121,7 @@ async function askWhichFilesToKeep(
   const paths = [...groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
   const labels = paths.map(formatPathWithSize)
   const more = labels.length > PATHS_SHOWN_MAX ? [`and ${labels.length - PATHS_SHOWN_MAX} more`] : []
-  const risk = findRiskOfKeeping(service, found)
+  const risk = findRiskOfKeepingFiles(service, found)
   const choice = await ask({
     text: [
       `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. They have no backup, and the next release would start without them:`,
@@ -155,7 +155,7 @@ async function askWhichFilesToKeep(
  * Returns a warning if keeping the files isn't a safe default, or undefined if it is. The list of files
  * can't be trusted, because it comes from a host or an application that may be compromised.
  */
-export function findRiskOfKeeping(
+export function findRiskOfKeepingFiles(
   { name, hosts }: Pick<Service, 'name' | 'hosts'>,
   found: readonly Pick<WrittenFilesReport, 'host' | 'paths'>[],
 ): string | undefined {
@@ -218,7 +218,7 @@ async function buildSettingChanges(
     ...inside.map(path => posix.relative(service.settings.cwd ?? '.', path)),
   ]
   const examples = kept.map(({ example }) => posix.relative(service.settings.cwd ?? '.', example))
-  const served = await askForPublicData(service.php, candidates, examples)
+  const served = await askWhichDirectoriesArePublic(service.php, candidates, examples)
   return {
     ...(kept.length > 0 && { [replica === PROCESSES ? 'data' : 'volumes']: keep, hosts: [host] }),
     ...(served.length > 0 && { public_data: [...(service.publicData ?? []), ...served] }),
@@ -232,7 +232,7 @@ async function buildSettingChanges(
  * @param root the directory that a `php` service serves. Nothing is asked for other services
  * @param examples one file from each path that is kept as data
  */
-async function askForPublicData(
+async function askWhichDirectoriesArePublic(
   root: string | undefined,
   candidates: readonly string[],
   examples: readonly string[],

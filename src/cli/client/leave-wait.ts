@@ -1,6 +1,6 @@
 import { apiRequest } from '../../cluster/api/index.ts'
 import { poll, printable } from '../../base/tools/index.ts'
-import { connectionsText } from '../../balancer/vip/sentences.ts'
+import { remainingConnectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 
 const FIRST_POLL_MS = 1_000
@@ -22,7 +22,9 @@ export async function printRemainingConnections(
     const lines = (list?.addresses ?? []).flatMap(({ ip, active, balancers }) => {
       const own = balancers.find(({ name }) => name === node)
       if (active.includes(node)) return [`${node} still holds ${ip}`]
-      return own?.isDraining && own.connections !== 0 ? [`${node} ${connectionsText(own)} (${ip})`] : []
+      return own?.isDraining && own.connections !== 0
+        ? [`${node} ${remainingConnectionsText(own)} (${ip})`]
+        : []
     })
     const text = lines.map(printable).join('\n')
     if (text !== printed && text !== '') printMessage(text)

@@ -31,7 +31,7 @@ export class LogPrinter {
     if (this.#holdMs === 0) return this.print(lines)
     const dueMs = systemClock.nowMs() + this.#holdMs
     for (const line of lines) this.#held.push({ line, dueMs })
-    if (lines.length > 0) this.#timer ??= systemClock.after(this.#holdMs, () => this.#printDue())
+    if (lines.length > 0) this.#timer ??= systemClock.after(this.#holdMs, () => this.#printDueLines())
   }
 
   /** Prints all the lines that are still buffered. */
@@ -41,12 +41,12 @@ export class LogPrinter {
   }
 
   /** Prints the lines that have waited for `holdMs`, and all held lines with an earlier timestamp. */
-  #printDue(): void {
+  #printDueLines(): void {
     const nowMs = systemClock.nowMs()
     const due = this.#held.filter(({ dueMs }) => dueMs <= nowMs)
     this.#printUntil(due.reduce((latest, { line }) => (line.at > latest ? line.at : latest), ''))
     const [next] = this.#held
-    this.#timer = next && systemClock.after(next.dueMs - nowMs, () => this.#printDue())
+    this.#timer = next && systemClock.after(next.dueMs - nowMs, () => this.#printDueLines())
   }
 
   #printUntil(latest: string): void {

@@ -1,6 +1,6 @@
 import { type AddressMoved, apiRequest } from '../../cluster/api/index.ts'
 import { messageOf, poll, printable, shell, systemClock } from '../../base/tools/index.ts'
-import { connectionsText } from '../../balancer/vip/sentences.ts'
+import { remainingConnectionsText } from '../../balancer/vip/sentences.ts'
 import { printMessage } from '../output/output.ts'
 
 /**
@@ -85,7 +85,7 @@ async function fetchMoveProgress(
         ? progress('returned', `${from} holds ${ip} again; to see why: ${shell`muster history ${ip}`}`)
         : progress('waiting', `${from} still holds ${ip}, too`)
     return old.isDraining && old.connections !== 0
-      ? progress('waiting', `${from} ${connectionsText(old)} (${ip})`, old.connections)
+      ? progress('waiting', `${from} ${remainingConnectionsText(old)} (${ip})`, old.connections)
       : progress('done', `${from} has no more connections to ${ip}`, 0)
   } catch (failure) {
     return progress(

@@ -4,7 +4,7 @@ import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { getInvokingUserName } from '../options/user-name.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
-import { hasBalancer, printApplyResult } from '../output/plan-text.ts'
+import { isPlanForBalancer, printApplyResult } from '../output/plan-text.ts'
 import { waitForServicesAndReport } from './restart.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 
@@ -45,7 +45,7 @@ export async function runApply(options: ApplyOptions): Promise<void> {
   if (!result.isApplied || options.wait === false) return
   if (newInstances.length > 0)
     await waitForServicesAndReport({ ...options, output: 'text' }, newInstances)
-  if (!hasBalancer(result.plan)) return
+  if (!isPlanForBalancer(result.plan)) return
   if (result.plan.settings.some(({ path }) => SERVER_SOURCE_SETTING.test(path)))
     await reportUnusableServerLists(options)
   const hasCertificates = await waitForCertificates(resolveSocketPath(options), printMessage)

@@ -1,6 +1,6 @@
 import { groupBy, messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { mergeCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
+import { mergeSnapshotCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
@@ -36,7 +36,7 @@ and the application has written no data outside its volumes.`,
     )
     const report = await collectSnapshotReports(socket, application, hosts, options.list === true)
     for (const problem of report.problems) problems.add(problem)
-    const all = mergeCopies(report.places)
+    const all = mergeSnapshotCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
     const latest = [...groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(same =>
       same.slice(0, 1),

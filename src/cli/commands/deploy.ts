@@ -56,12 +56,12 @@ The exit status is 0 if every host that you didn't skip is running this release.
       throw new UsageError(
         `--hosts, --domain and --from are only used to generate ${APPLICATION_FILE}, which already exists. Edit that file instead, and run: muster deploy`,
       )
-    if (!options.remove) assertNoOpenItems()
+    if (!options.remove) assertNoOpenQuestions()
     await deploy({ ...options, isFirst })
   },
 }
 
-function assertNoOpenItems(): void {
+function assertNoOpenQuestions(): void {
   const points = listOpenQuestions(readFileSync(APPLICATION_FILE, 'utf8'))
   if (points.length > 0)
     throw new UsageError(

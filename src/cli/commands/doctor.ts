@@ -1,4 +1,4 @@
-import { fetchChecks } from '../../operator/diagnostics/checks.ts'
+import { fetchDoctorChecks } from '../../operator/diagnostics/checks.ts'
 import { resolveSocketPath } from '../options/api-options.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 import { printChecks } from '../output/checks-text.ts'
@@ -11,7 +11,7 @@ export const command: CommandSpec = {
   connection: 'api',
   remote: {
     runHere: async (application, options) =>
-      (await import('../client/application-status.ts')).showChecks(application, options),
+      (await import('../client/application-status.ts')).showDoctorChecks(application, options),
   },
-  run: async options => printChecks(await fetchChecks(resolveSocketPath(options)), options),
+  run: async options => printChecks(await fetchDoctorChecks(resolveSocketPath(options)), options),
 }

@@ -158,7 +158,7 @@ async function drainServer(options: DrainOptions, server: string, params: Reason
   }
   const firstReport = await apiRequest(resolveSocketPath(options), 'POST /v1/drain', query).catch(
     async (failure: unknown) => {
-      if (failure instanceof NotFoundError) await assertNotStatic(options, server)
+      if (failure instanceof NotFoundError) await assertNotStaticServer(options, server)
       throw failure
     },
   )
@@ -176,7 +176,7 @@ async function drainServer(options: DrainOptions, server: string, params: Reason
  * Throws a NotFoundError if the server is hard-coded in the HAProxy template, because Muster can't
  * drain such a server.
  */
-async function assertNotStatic(options: DrainOptions, server: string): Promise<void> {
+async function assertNotStaticServer(options: DrainOptions, server: string): Promise<void> {
   const { balancer } = await apiRequest(resolveSocketPath(options), 'GET /v1/status')
   const names = balancer?.pools.flatMap(({ name: pool, staticServers = [] }) =>
     staticServers.flatMap(({ name, address }) => [name, `${pool}/${name}`, address]),

@@ -20,11 +20,11 @@ interface ForceLeaveOptions extends RpcOptions {
  * Marks a failed member as `left`, or removes it with `--prune`. The request is sent even if the local
  * agent doesn't see the member as failed, because other agents may know a newer status.
  */
-async function runForceLeave(options: ForceLeaveOptions, typed: string): Promise<void> {
+async function runForceLeave(options: ForceLeaveOptions, typedName: string): Promise<void> {
   const pruned = options.prune === true
   const { node, was } = await withRpc(options, async client => {
     const members = await client.members()
-    const fullName = expandHostName(typed, members)
+    const fullName = expandHostName(typedName, members)
     const member = members.find(({ name }) => name === fullName)
     await client.forceLeave(fullName, pruned)
     return { node: fullName, was: member?.status ?? 'unknown' }

@@ -63,7 +63,7 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   const nowMs = Date.now()
   const filter = subject === undefined ? {} : { what: subject }
   if (options.at !== undefined)
-    return await printPoolsAt(options, { ...filter, at: parseTimeOption(options, 'at', nowMs) })
+    return await printPoolsAtTime(options, { ...filter, at: parseTimeOption(options, 'at', nowMs) })
   const query = {
     ...filter,
     kind: options.kind?.split(',').map(parseKind),
@@ -85,7 +85,7 @@ async function runHistory(subject: string | undefined, options: HistoryOptions):
   printMessage(`there are older records; to see them, use -n or ${option}`)
 }
 
-async function printPoolsAt(options: HistoryOptions, query: HistoryRequest): Promise<void> {
+async function printPoolsAtTime(options: HistoryOptions, query: HistoryRequest): Promise<void> {
   const response = await apiRequest(resolveSocketPath(options), 'GET /v1/history', query)
   if (!('servers' in response))
     throw new Error(

@@ -59,7 +59,7 @@ async function runKeys(options: KeysOptions): Promise<void> {
   const given = operation === 'list' || operation === 'rotate' ? undefined : options[operation]
   const [key] = given === '-' ? await readKeys(given) : [given]
   const run = (client: RpcClient) =>
-    operation === 'rotate' ? rotateKey(client) : client.keys(operation, key)
+    operation === 'rotate' ? rotateKey(client) : client.runKeyOperation(operation, key)
   const response = await withRpc(options, run).catch((failure: unknown) => {
     if (!(failure instanceof RpcKeyError)) throw failure
     printNodeMessages(failure.response)
@@ -90,10 +90,10 @@ async function rotateKey(client: RpcClient): Promise<KeySummary> {
     throw new RefusedError(
       `the key was not changed: ${formatCount(failed.length, 'failed member')} would be locked out (${failed.join(', ')}). Wait for them to return, or remove them from the cluster: muster force-leave NAME`,
     )
-  const step = async (...request: Parameters<RpcClient['keys']>) => {
+  const step = async (...request: Parameters<RpcClient['runKeyOperation']>) => {
     for (let tries = 1; ; tries++) {
       try {
-        const summary = await client.keys(...request)
+        const summary = await client.runKeyOperation(...request)
         // A key operation skips members that have failed since the rotation began, and still reports
         // success. Check that as many members took part as were alive at the start.
         if (summary.nodes >= namesOf('alive').length) return summary

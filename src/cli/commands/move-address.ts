@@ -85,7 +85,7 @@ export async function runMove(options: MoveOptions, to: string | undefined): Pro
   const requests = chosen.map(address => {
     const target = to ?? findSoleResponsiveBalancer(address)
     return {
-      node: chooseMovingBalancer(address, target),
+      node: chooseBalancerToPerformMove(address, target),
       address: address.ip,
       to: target,
       yes: options.yes,
@@ -176,7 +176,7 @@ function findSoleResponsiveBalancer({ ip, balancers }: AddressReport): string | 
  * @throws RefusedError if no load balancer holds the virtual IP, or several do. NotFoundError if `to`
  *   isn't one of the load balancers that share it
  */
-function chooseMovingBalancer(
+function chooseBalancerToPerformMove(
   { ip, active, balancers }: AddressReport,
   to: string | undefined,
 ): string {

@@ -85,7 +85,7 @@ export async function runRestart(options: RestartOptions, service: string): Prom
       )
     return await runRestart({ ...options, on: replica.node }, replica.service)
   }
-  if (options.allHosts === true) return await restartAllHosts(options, service)
+  if (options.allHosts === true) return await restartOnAllHosts(options, service)
   const node = await resolveHostName(options, options.on)
   const status = await apiRequest(socket, 'GET /v1/status', { node }).catch(() => undefined)
   await beginRestart(socket, service, node).catch((failure: unknown) => {
@@ -127,7 +127,7 @@ export async function waitForServicesAndReport(
  * Restarts the service on one host after another, and stops at the first host where it doesn't become
  * ready.
  */
-async function restartAllHosts(options: RestartOptions, service: string): Promise<void> {
+async function restartOnAllHosts(options: RestartOptions, service: string): Promise<void> {
   if (!options.wait)
     throw new UsageError(
       '--all-hosts waits for each host in turn, so omit --no-wait, or name one host with --on',
@@ -142,7 +142,7 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
   const hosts: (RolloutOutcome & { readonly node: string })[] = []
   for (const node of nodes)
     if (areAllRestartsDone(hosts) && !signal.aborted)
-      hosts.push({ node, ...(await restartHost(options, service, node, signal)) })
+      hosts.push({ node, ...(await restartServiceOnHost(options, service, node, signal)) })
   const missed = leftOut.flatMap(({ node, isMissed }) => (isMissed ? node : []))
   const notRestarted = [...nodes.slice(hosts.length), ...missed]
   const unready = hosts.find(({ state }) => state !== 'done')
@@ -160,7 +160,7 @@ async function restartAllHosts(options: RestartOptions, service: string): Promis
  * Restarts the service on one host, and waits for the result. An error is returned as a failed outcome
  * instead of being thrown.
  */
-async function restartHost(
+async function restartServiceOnHost(
   options: ApiOptions,
   service: string,
   node: string,

@@ -67,19 +67,19 @@ const EXIT_CODES: Readonly<Record<ScaleWaitOutcome, number>> = {
 async function runScale(
   options: ScaleOptions,
   name: string | undefined,
-  typed: string | undefined,
+  typedCount: string | undefined,
 ): Promise<void> {
   if (name === '') throw new UsageError('the service name is empty; muster scale lists the names')
-  if (typed !== undefined && !/^\d{1,9}$/.test(typed))
+  if (typedCount !== undefined && !/^\d{1,9}$/.test(typedCount))
     throw new UsageError(
-      `"${printable(typed)}" is not a number of replicas; use a whole number, as in: muster scale web 8`,
+      `"${printable(typedCount)}" is not a number of replicas; use a whole number, as in: muster scale web 8`,
     )
-  if (typed !== undefined && options.auto === true)
+  if (typedCount !== undefined && options.auto === true)
     throw new UsageError('give a number or --auto, not both')
-  if (typed === undefined && options.auto !== true) return await showScale(options, name)
+  if (typedCount === undefined && options.auto !== true) return await showScale(options, name)
   if (name === undefined)
     throw new UsageError('--auto needs a service name; muster scale lists the services')
-  await changeScale(options, name, typed === undefined ? undefined : Number(typed))
+  await changeScale(options, name, typedCount === undefined ? undefined : Number(typedCount))
 }
 
 async function showScale(options: ScaleOptions, service: string | undefined): Promise<void> {

@@ -74,7 +74,7 @@ async function runStatus(options: ApiOptions): Promise<void> {
   const parts = [summary && headlineText(summary), alertsText(all, Date.now()), statusText(status)]
   print(parts.filter(Boolean).join('\n\n'))
   // On a load balancer, the table of servers already shows the drains.
-  if (status.balancer === undefined) await printOwnDrains(socket, status.node)
+  if (status.balancer === undefined) await printDrainsOfThisHost(socket, status.node)
 }
 
 function pickAlertTexts(alert: Alert | undefined) {
@@ -125,7 +125,7 @@ async function fetchVirtualIps(socket: string): Promise<AgentStatus['addresses']
 }
 
 /** Asks the load balancers whether an operator has drained this node, and prints the drains if so. */
-async function printOwnDrains(socket: string, server: string): Promise<void> {
+async function printDrainsOfThisHost(socket: string, server: string): Promise<void> {
   const signal = AbortSignal.timeout(DRAINS_MS_MAX)
   const list = await apiRequest(socket, 'GET /v1/drains', { server }, signal).catch(
     (failure: unknown) =>
@@ -154,7 +154,7 @@ export function statusText(status: AgentStatus): string {
   }
   if (status.schedules !== undefined) parts.push(schedulesText(status.schedules, Date.now()))
   parts.push(...(status.scale ?? []).map(scaleText))
-  if (status.addresses !== undefined) parts.push(addressTable(status.addresses))
+  if (status.addresses !== undefined) parts.push(formatVirtualIpTable(status.addresses))
   if (balancer !== undefined) parts.push(...formatBalancerSections(balancer))
   if (status.sinks !== undefined) parts.push(sinkTable(status.sinks))
   return printableLines(parts.join('\n\n')).trimEnd()
@@ -186,7 +186,7 @@ function applicationTable(applications: readonly ApplicationReport[]): string {
   return formatTable([['APPLICATION', 'RELEASE', 'STATE', 'COMMIT', 'BY', 'WHEN', 'SUBJECT'], ...rows])
 }
 
-function addressTable(addresses: readonly AddressReport[]): string {
+function formatVirtualIpTable(addresses: readonly AddressReport[]): string {
   const rows = addresses.flatMap(address => [
     ...(address.active.length === 0 ? [[address.ip, '-', 'NONE ACTIVE', '']] : []),
     ...address.balancers.map(balancer => [

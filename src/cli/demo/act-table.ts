@@ -60,10 +60,10 @@ function pickCounts({ name, sent, lost, doubled, unknown, latencies }: ActStats)
   return { name, sent, lost, doubled, unknown, latencies }
 }
 
-function formatActRow(window: ActStats, followed: string): string[] {
+function formatActRow(window: ActStats, followedMsText: string): string[] {
   const { name, sent, lost, doubled, unknown, latencies } = window
   const counts = [sent, lost, doubled, unknown].map(String)
-  return [name, followed, ...counts, latencies.p99Ms.toFixed(0), latencies.maxMs.toFixed(0)]
+  return [name, followedMsText, ...counts, latencies.p99Ms.toFixed(0), latencies.maxMs.toFixed(0)]
 }
 
 /**

@@ -79,7 +79,7 @@ async function runCheck(
   const acts = await performActs({ sandbox, load, clock, say }, options, signal)
   const ranForMs = clock.nowMs() - startedAtMs
   await load.stop()
-  load.reconcile(sandbox.readExecutedIds())
+  load.reconcileWithLedgers(sandbox.readExecutedRequestIds())
   const stats = load.stats()
   const failureReasons = listCheckFailures(acts, stats, {
     template: options.template,

@@ -104,7 +104,7 @@ class Story {
     }
     if (load !== undefined) {
       await load.stop()
-      load.reconcile(this.#sandbox.readExecutedIds())
+      load.reconcileWithLedgers(this.#sandbox.readExecutedRequestIds())
       const stats = load.stats()
       this.#sayResult(stats)
       objections.push(...listFailureReasons(stats))

@@ -100,7 +100,11 @@ export function createLog(
 
 function parseLogLine(json: string): Required<LogLine> {
   const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
-  return { atMs: Number(time), severity: SEVERITIES[Number(level)] ?? 6, text: formatContent(content) }
+  return {
+    atMs: Number(time),
+    severity: SEVERITIES[Number(level)] ?? 6,
+    text: formatLogMessage(content),
+  }
 }
 
 /** The number of log lines that are kept for `serf monitor`. Serf keeps the same number. */
@@ -151,17 +155,17 @@ const LEVELS: Readonly<Record<number, string>> = {
 export function formatRecord(json: string): string {
   const { level, time, ...content } = JSON.parse(json) as Record<string, unknown>
   const date = formatLocalIso(Number(time)).slice(0, 19).replaceAll('-', '/').replace('T', ' ')
-  return `${date} [${LEVELS[Number(level)] ?? 'INFO'}] ${formatContent(content)}`
+  return `${date} [${LEVELS[Number(level)] ?? 'INFO'}] ${formatLogMessage(content)}`
 }
 
 /** Formats a record without date and level, which syslog adds itself: `serf: text a=b`. */
 export function formatSyslogMessage(json: string): string {
   const { level: _level, time: _time, ...content } = JSON.parse(json) as Record<string, unknown>
-  return formatContent(content)
+  return formatLogMessage(content)
 }
 
 /** Formats a record as `component: message key=value`. */
-function formatContent({ msg, component, service, ...fields }: Record<string, unknown>): string {
+function formatLogMessage({ msg, component, service, ...fields }: Record<string, unknown>): string {
   const source = service === undefined ? String(component ?? 'agent') : `service ${String(service)}`
   const fieldTexts = Object.entries(fields).map(([key, value]) => ` ${key}=${formatFieldValue(value)}`)
   return escapeControlCharacters(`${source}: ${String(msg ?? '')}${fieldTexts.join('')}`)

@@ -20,7 +20,7 @@ const FORMATS =
  * @throws UsageError if `text` isn't a time, or if the time is in the future
  */
 export function parseTime(option: string, text: string, nowMs: number): number {
-  const ms = parseAgo(text, nowMs) ?? parseToday(text, nowMs) ?? parseDate(text)
+  const ms = parseAgo(text, nowMs) ?? parseDayOrClockTime(text, nowMs) ?? parseDate(text)
   if (ms === undefined || Number.isNaN(ms))
     throw new UsageError(`${option}: "${text}" is not a time; use a form such as ${FORMATS}`)
   if (ms > nowMs)
@@ -40,7 +40,7 @@ function parseAgo(text: string, nowMs: number): number | undefined {
   return agoMs === undefined ? undefined : nowMs - agoMs
 }
 
-function parseToday(text: string, nowMs: number): number | undefined {
+function parseDayOrClockTime(text: string, nowMs: number): number | undefined {
   const midnight = new Date(new Date(nowMs).setHours(0, 0, 0, 0))
   if (text === 'today') return midnight.getTime()
   if (text === 'yesterday') return midnight.setDate(midnight.getDate() - 1)

@@ -17,7 +17,8 @@ const FALLBACK_RUN_DIR = '/tmp/muster'
  * returns undefined.
  */
 export function chooseFallbackDirs(): Dirs | undefined {
-  const isStandard = ensureWritable('/run/muster') && ensureWritable('/var/lib/muster')
+  const isStandard =
+    tryCreateWritableDirectory('/run/muster') && tryCreateWritableDirectory('/var/lib/muster')
   return isStandard ? undefined : { state: join(FALLBACK_RUN_DIR, 'state'), run: FALLBACK_RUN_DIR }
 }
 
@@ -41,7 +42,7 @@ export function findDefaultRunDir(standard = '/run/muster', fallback = FALLBACK_
   return isOwn && hasSocket(fallback) && !hasSocket(standard) ? fallback : standard
 }
 
-function ensureWritable(path: string): boolean {
+function tryCreateWritableDirectory(path: string): boolean {
   try {
     mkdirSync(path, { recursive: true, mode: 0o700 })
     accessSync(path, constants.W_OK)

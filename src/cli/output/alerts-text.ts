@@ -7,7 +7,7 @@ import {
   ifKnown,
   isFault,
   printable,
-  stepText,
+  nextStepText,
 } from '../../base/tools/index.ts'
 
 /** At most this many alerts with the same code are shown. */
@@ -45,6 +45,6 @@ function formatAlertLines(alert: Alert, nowMs: number): string[] {
   return [
     `${severity}${since}${ifKnown`, reported by ${sources}`}: ${alertHeadline(plain)}`,
     `  ${description}`,
-    `  Next: ${stepText(next)}`,
+    `  Next: ${nextStepText(next)}`,
   ]
 }

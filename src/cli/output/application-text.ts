@@ -23,14 +23,14 @@ const DEPLOYS_SHOWN = 4
 
 /**
  * Formats the status of an application.
- * @param visits an already formatted table. If it isn't empty, it is shown instead of the plain list of
+ * @param visitsTable an already formatted table. If it isn't empty, it is shown instead of the plain list of
  *   domains.
  */
 export function applicationText(
   application: ApplicationStatus,
   nowMs: number,
   volumeList?: VolumeList,
-  visits = '',
+  visitsTable = '',
 ): string {
   const { summary, alerts, domains, active, recent, services, deploys, backups = [] } = application
   const variables = [...new Set(services.flatMap(service => service.variables))]
@@ -39,7 +39,7 @@ export function applicationText(
     schedule ? { ...schedule, service: name } : [],
   )
   const facts = [
-    ['domains', visits ? '' : domains.join(' ')],
+    ['domains', visitsTable ? '' : domains.join(' ')],
     [
       'release',
       active ? `${formatDeployTitle(active)} (${formatDeployOrigin(active, nowMs)})` : 'none yet',
@@ -53,7 +53,7 @@ export function applicationText(
     // Show this hint even without an alert, because a bug in a single page, such as a broken form,
     // fails too few requests to raise one.
     recent?.failed && 'To see which requests failed, and why, run: muster why',
-    visits,
+    visitsTable,
     formatTable(facts.filter(([, text]) => text !== '')),
     longRunning.length > 0 &&
       formatTable([['SERVICE', 'REPLICAS', 'HOSTS'], ...longRunning.flatMap(formatServiceRows)]),

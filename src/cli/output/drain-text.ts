@@ -1,6 +1,6 @@
 import type { DrainList, DrainReport } from '../../cluster/api/index.ts'
 import { formatAge, formatCount, printable } from '../../base/tools/index.ts'
-import { connectionsText } from '../../balancer/vip/sentences.ts'
+import { remainingConnectionsText } from '../../balancer/vip/sentences.ts'
 import { formatTable } from './table.ts'
 
 /** Describes what a drain is still waiting for, for example `12 sessions left on lb-1, oldest 3 m`. */
@@ -45,7 +45,7 @@ function describeVirtualIpProgress({ server, addresses }: DrainReport): string[]
   return [
     held > 0 &&
       `${printable(server)} still holds ${held === 1 ? 'a virtual IP' : `${held} virtual IPs`}`,
-    connections !== 0 && `${printable(server)} ${connectionsText(addresses)}`,
+    connections !== 0 && `${printable(server)} ${remainingConnectionsText(addresses)}`,
   ].filter(part => part !== false)
 }
 

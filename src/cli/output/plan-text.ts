@@ -31,8 +31,9 @@ export function printApplyResult(result: ApplyReport, options: OutputOptions): v
   if (plan.services.length > 0)
     printMessage(printable(`services on this host: ${plan.services.join('; ')}`))
   if (receipt === undefined) {
-    if (hasBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
-    else if (hasBalancer(plan)) print('HAProxy already had this configuration; nothing was changed')
+    if (isPlanForBalancer(plan) && plan.settings.length > 0) print('applied; HAProxy needed no change')
+    else if (isPlanForBalancer(plan))
+      print('HAProxy already had this configuration; nothing was changed')
     else if (plan.services.length === 0)
       print(plan.settings.length > 0 ? 'applied; no service needs a restart' : 'No service has changed')
     return
@@ -53,7 +54,7 @@ function planText(plan: PlanReport): string {
   const { method, reasons, commands, settings, services, restart, refusal, warning } = plan
   const parts: string[] = []
   if (refusal !== undefined) parts.push(refusalText(method, refusal))
-  else if (hasBalancer(plan))
+  else if (isPlanForBalancer(plan))
     parts.push(
       method === 'nothing' && settings.length > 0
         ? 'HAProxy needs no change'
@@ -76,7 +77,7 @@ function planText(plan: PlanReport): string {
 }
 
 /** Returns true if the plan is for a load balancer. Plans for other hosts have an empty ID. */
-export function hasBalancer({ id }: PlanReport): boolean {
+export function isPlanForBalancer({ id }: PlanReport): boolean {
   return id !== ''
 }
 

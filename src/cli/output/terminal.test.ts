@@ -29,7 +29,7 @@ test.each([
 ])('a deploy masks a secret %s, both in its output and in its log', (_, secrets, text, shown) => {
   using terminal = open(secrets)
   terminal.progress(text)
-  expect(terminal.safe(text)).toBe(shown)
+  expect(terminal.sanitize(text)).toBe(shown)
   expect(readFileSync(terminal.logPath ?? '', 'utf8')).toBe(`${shown}\n`)
 })
 

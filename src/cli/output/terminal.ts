@@ -109,7 +109,7 @@ export class Terminal implements Output, Disposable {
   }
 
   /** Returns `text` without ANSI escape sequences, control characters or the application's secrets. */
-  safe(text: string): string {
+  sanitize(text: string): string {
     // eslint-disable-next-line no-control-regex -- the colours of a build
     const plain = text.replace(/\x1b\[[\d;?]*[A-Za-z]|\r/g, '')
     return printableLines(hideKnownSecrets(plain, this.#secrets))
@@ -122,7 +122,9 @@ export class Terminal implements Output, Disposable {
 
   #formatAndLog(text: string, label: string | undefined): string {
     const prefix = label === undefined ? '' : `${label.padEnd(this.#width)}  `
-    const lines = this.safe(prefix + this.safe(text).replaceAll('\n', `\n${' '.repeat(prefix.length)}`))
+    const lines = this.sanitize(
+      prefix + this.sanitize(text).replaceAll('\n', `\n${' '.repeat(prefix.length)}`),
+    )
     try {
       if (this.logPath !== undefined) appendFileSync(this.logPath, `${lines}\n`)
     } catch {

@@ -40,7 +40,7 @@ export const ACTS = {
     const perform = async (signal: AbortSignal) => {
       const server = await world.sandbox.addServer()
       world.busy.add(server) // no other act may stop the server until it has served a request
-      await waitUntilServed(world, server, signal).finally(() => world.busy.delete(server))
+      await waitUntilServerResponds(world, server, signal).finally(() => world.busy.delete(server))
     }
     return { name: 'join a server', log: 'balancer', target: undefined, perform }
   },
@@ -50,13 +50,13 @@ export const ACTS = {
     createServerAct(world, 'muster drain and --undo', async (server, signal) => {
       await waitUntil(world, signal, () => world.sandbox.drain(server))
       await waitUntil(world, signal, () => world.sandbox.undrain(server))
-      await waitUntilServed(world, server, signal)
+      await waitUntilServerResponds(world, server, signal)
     }),
   replace: world =>
     createServerAct(world, 'stop and replace', async (server, signal) => {
       await stopServerAndWait(world, server, signal)
       world.sandbox.restartServer(server)
-      await waitUntilServed(world, server, signal)
+      await waitUntilServerResponds(world, server, signal)
     }),
   'crash process': world =>
     createServerFailureAct(world, 'kill -9 the process of', async (server, signal) => {
@@ -64,7 +64,7 @@ export const ACTS = {
       await waitUntil(world, signal, async () =>
         isNewProcess(await world.sandbox.findWebProcess(server), killed),
       )
-      await waitUntilServed(world, server, signal)
+      await waitUntilServerResponds(world, server, signal)
     }),
   'crash host': world =>
     createServerFailureAct(world, 'kill -9 agent and process of', async (server, signal) => {
@@ -81,7 +81,7 @@ export const ACTS = {
           thaw()
         }
       })
-      await waitUntilServed(world, server, signal)
+      await waitUntilServerResponds(world, server, signal)
     }),
   weight: world => {
     const server = world.sandbox.servers.find(({ plain }) => plain !== undefined)
@@ -221,7 +221,7 @@ async function stopServerAndWait(
   await waitForAgentExit(stopped, signal)
 }
 
-async function waitUntilServed(
+async function waitUntilServerResponds(
   world: ScenarioState,
   server: SandboxServer,
   signal: AbortSignal,

@@ -30,7 +30,7 @@ export async function listenForMarks(
   const open = new Set<Socket>()
   const server = createServer(socket => {
     open.add(socket.on('close', () => void open.delete(socket)))
-    respondToLines(socket, line => applyNotification(line, load))
+    respondToLines(socket, line => applyMarkCommand(line, load))
   })
   await new Promise<void>((resolve, reject) => server.once('error', reject).listen(path, resolve))
   return {
@@ -59,7 +59,7 @@ function respondToLines(socket: Socket, responseTo: (line: string) => string): v
  * Applies one line that was received on the socket, such as `mark NAME`.
  * @returns `ok`, or the reason why the line was rejected
  */
-function applyNotification(line: string, load: MarkedLoad): string {
+function applyMarkCommand(line: string, load: MarkedLoad): string {
   const [word = '', ...rest] = line.trim().split(/\s+/)
   const name = rest.join(' ')
   const server = name === '' ? undefined : name

@@ -97,7 +97,7 @@ export function parseProveCommand(
 ): ProveCommand {
   const [first, ...more] = args
   if (NOTIFICATIONS.some(word => word === first))
-    return parseNotification([...args, ...(command ?? [])])
+    return parseNotificationSubcommand([...args, ...(command ?? [])])
   if (more.length > 0)
     throw new UsageError(`unexpected ${more.join(' ')}; write the command after --${SEE_HELP}`)
   return first === undefined
@@ -107,7 +107,7 @@ export function parseProveCommand(
 
 const SEE_HELP = '; see muster prove --help'
 
-function parseNotification(words: readonly string[]): ProveCommand {
+function parseNotificationSubcommand(words: readonly string[]): ProveCommand {
   if (words[0] === 'mark' && words[1] === undefined)
     throw new UsageError(`mark: the act needs a name${SEE_HELP}`)
   return { kind: 'tell', words }
@@ -160,16 +160,16 @@ function parseScenarioOptions(
 }
 
 function assertNoSiteOptions(
-  name: string,
+  scenario: string,
   typed: TypedOptions,
   command: readonly string[] | undefined,
 ): void {
   if (command !== undefined)
-    throw new UsageError(`the scenario ${name} does not accept a COMMAND${SEE_HELP}`)
+    throw new UsageError(`the scenario ${scenario} does not accept a COMMAND${SEE_HELP}`)
   const { url, wsPath, serverHeader, echo, insecure, ledger, tail } = typed
   assertOptionsUnset(
     { url, 'ws-path': wsPath, 'server-header': serverHeader, echo, insecure, ledger, tail },
-    `only applies to tests of your own site, not to ${name}`,
+    `only applies to tests of your own site, not to ${scenario}`,
   )
 }
 

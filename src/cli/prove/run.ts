@@ -198,7 +198,8 @@ async function collectFindings(
   openKills: number,
 ): Promise<Omit<ProveResults, 'interrupted'>> {
   const executed = await collectExecutedIds(ledgers, { insecure })
-  const reconciliation = ledgers.length === 0 ? {} : load.reconcile(executed.ids, executed.isComplete)
+  const reconciliation =
+    ledgers.length === 0 ? {} : load.reconcileWithLedgers(executed.ids, executed.isComplete)
   const stats = load.stats()
   const objections = [...listFailureReasons(stats), ...executed.objections]
   if (openKills > 0)

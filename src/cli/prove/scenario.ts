@@ -87,7 +87,7 @@ async function reportScenarioResults(
   signal: AbortSignal,
 ): Promise<number> {
   const { load, sandbox, counts } = world
-  const { doubled, unexecuted } = load.reconcile(sandbox.readExecutedIds())
+  const { doubled, unexecuted } = load.reconcileWithLedgers(sandbox.readExecutedRequestIds())
   const stats = load.stats()
   const ownLag = load.processLag()
   const failedActs = results.acts.filter(act => act.followedMs === undefined)

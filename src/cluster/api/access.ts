@@ -35,7 +35,10 @@ export function authorizeSocketRequest(
  * Authorizes a request that carries a valid API key with the given role. An API key only gives access
  * to the public routes in `ROUTES`.
  */
-export function authorizeKeyRequest({ method, path }: ReceivedRequest, role: Role): AccessCheckResult {
+export function authorizeApiKeyRequest(
+  { method, path }: ReceivedRequest,
+  role: Role,
+): AccessCheckResult {
   const route = findRoute(ROUTES, `${method} ${path}`)
   if (route?.rights.includes(role)) return { route }
   if (role === 'metrics') return refuse(403, 'this key only allows GET /metrics')
@@ -71,7 +74,7 @@ export function authorizeAgentRequest(
  * Returns true if a `Host` header contains an IP address or one of this machine's `names`. Any other
  * domain could belong to a web page that is attempting a DNS rebinding attack.
  */
-export function isOwnHost(header: string | undefined, names: readonly string[]): boolean {
+export function isAllowedHostHeader(header: string | undefined, names: readonly string[]): boolean {
   const match = /^(?:\[([^\]]+)\]|([^:]+))(?::\d+)?$/.exec(header ?? '')
   const host = (match?.[1] ?? match?.[2] ?? '').toLowerCase()
   return isIP(host) !== 0 || names.includes(host)

@@ -6,7 +6,7 @@
 export { waitForCertificates } from './drivers/certificate-wait.ts'
 export {
   HISTORY_KINDS,
-  isProgramRole,
+  isMachineClientRole,
   RANGES,
   type Stage,
   STAGES,

@@ -79,7 +79,7 @@ export function wholeNumber(range = z.int().min(0)) {
 /**
  * Returns the schema for an optional wait time in milliseconds. Larger values are reduced to `msMax`.
  */
-export function waitTime(msMax: number) {
+export function waitTimeSchema(msMax: number) {
   const shortened = z
     .int()
     .min(0)

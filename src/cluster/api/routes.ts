@@ -89,7 +89,7 @@ export const ROUTES = {
           'Returns only this many of the newest lines. By default, the response starts with the oldest line.',
         ),
       wait: params
-        .waitTime(LOGS_WAIT_MS_MAX)
+        .waitTimeSchema(LOGS_WAIT_MS_MAX)
         .describe(
           `How many milliseconds to wait if no line is available. The agent waits for at most ${LOGS_WAIT_MS_MAX} ms.`,
         ),

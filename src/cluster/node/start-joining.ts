@@ -16,7 +16,7 @@ const JOIN_EARLY_MS_MAX = 5_000
  * Tries for up to 5 s to join the cluster while the agent is still starting. Resolves even if no member
  * responds.
  */
-export async function joinEarly(
+export async function tryJoinDuringStartup(
   config: NodeSettings,
   deps: Omit<JoiningDeps, 'onJoined' | 'whenReady'>,
 ): Promise<void> {
@@ -24,7 +24,7 @@ export async function joinEarly(
   const { promise: ended, resolve: end } = deferred()
   const timer = deps.clock.after(JOIN_EARLY_MS_MAX, end)
   scope.defer(() => timer.cancel())
-  scope.run(signal => keepInCluster(config, { ...deps, onJoined: end }, signal))
+  scope.run(signal => joinAndStayJoined(config, { ...deps, onJoined: end }, signal))
   await ended
 }
 
@@ -35,11 +35,11 @@ export async function joinEarly(
 export function startJoining(config: NodeSettings, deps: JoiningDeps, scope: Scope): void {
   scope.run(async signal => {
     await deps.whenReady(signal)
-    await keepInCluster(config, deps, signal)
+    await joinAndStayJoined(config, deps, signal)
   })
 }
 
-async function keepInCluster(
+async function joinAndStayJoined(
   { cluster, node }: NodeSettings,
   deps: Omit<JoiningDeps, 'whenReady'>,
   signal: AbortSignal,

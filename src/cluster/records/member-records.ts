@@ -177,7 +177,7 @@ export class MemberRecords {
       else if (!this.#needsFetch(known)) Object.assign(known, { attempts: 0, fetched: undefined })
       else if (nowMs < known.nextFetchMs) nextMs = Math.min(nextMs, known.nextFetchMs)
       else if (!this.#fetching.has(name) && this.#fetching.size < FETCHES_AT_ONCE_MAX)
-        void this.#fetch(known, members)
+        void this.#fetchRecord(known, members)
     }
     if (Number.isFinite(nextMs))
       this.#timer.schedule(Math.max(nextMs, nowMs + computeLargeClusterDelayMs(members)))
@@ -189,17 +189,17 @@ export class MemberRecords {
     return record.isStale || (version !== undefined && version !== attachment?.version)
   }
 
-  async #fetch(known: TrackedMember, members: readonly SerfMember[]): Promise<void> {
+  async #fetchRecord(known: TrackedMember, members: readonly SerfMember[]): Promise<void> {
     const { clock, random } = this.#deps
     const { name } = known.member
     this.#fetching.add(name)
-    const asked = [this.#fetchFrom(known, name)]
+    const asked = [this.#fetchRecordFrom(known, name)]
     if (known.attempts > 0 && known.copy.record.isStale) {
       const others = members.filter(other => isUp(other) && ![name, this.#self].includes(other.name))
       asked.push(
         ...shuffle(others, random)
           .slice(0, 1)
-          .map(other => this.#fetchFrom(known, other.name)),
+          .map(other => this.#fetchRecordFrom(known, other.name)),
       )
     }
     await Promise.all(asked)
@@ -212,7 +212,7 @@ export class MemberRecords {
    * Fetches a member's record from the agent named `source`, which may be a different member. Never
    * rejects.
    */
-  async #fetchFrom(known: TrackedMember, source: string): Promise<void> {
+  async #fetchRecordFrom(known: TrackedMember, source: string): Promise<void> {
     const isOwner = source === known.member.name
     const { responses } = await this.#deps.peers.askEach(
       [source],

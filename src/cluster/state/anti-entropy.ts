@@ -84,7 +84,7 @@ export class AntiEntropy {
    * node's map nor a recent one.
    */
   isBehind(): boolean {
-    return this.#listAnnouncers().some(({ digest }) => this.#isUnknownDigest(digest))
+    return this.#listPeersWithDigest().some(({ digest }) => this.#isUnknownDigest(digest))
   }
 
   /**
@@ -97,7 +97,7 @@ export class AntiEntropy {
     if (this.#digests[0] !== ownDigest)
       this.#digests = [ownDigest, ...this.#digests].slice(0, FORMER_DIGESTS_MAX)
     const nowMs = this.#deps.clock.nowMs()
-    const announcers = this.#listAnnouncers()
+    const announcers = this.#listPeersWithDigest()
     this.#updateTag(announcers, nowMs)
     if (nowMs >= this.#nextSyncMs) this.#startSyncs(announcers, nowMs)
     const pauseEnds = [...this.#pauses.values()].map(({ untilMs }) => untilMs)
@@ -169,7 +169,7 @@ export class AntiEntropy {
     return digest !== this.#deps.digest() && !this.#digests.includes(digest)
   }
 
-  #listAnnouncers(): Announcer[] {
+  #listPeersWithDigest(): Announcer[] {
     const { serf } = this.#deps
     const self = serf.local().name
     return serf.members().flatMap(({ name, status, tags }) => {

@@ -52,7 +52,7 @@ export class ReplicatedMap {
   }
 
   /** Returns the entries of this map that are not among `others`. */
-  listMissingFrom(others: readonly StateEntry[]): StateEntry[] {
+  listEntriesMissingFrom(others: readonly StateEntry[]): StateEntry[] {
     const known = new Set(others.map(serializeEntry))
     return this.entries().filter(entry => !known.has(serializeEntry(entry)))
   }

@@ -162,7 +162,7 @@ export class SharedState {
       return response.entries
     }
     const theirs = await exchange([])
-    const missing = theirs === undefined ? [] : this.#map.listMissingFrom(theirs)
+    const missing = theirs === undefined ? [] : this.#map.listEntriesMissingFrom(theirs)
     while (missing.length > 0) await exchange(missing.splice(0, STATE_LIMITS.entriesInRequest))
   }
 

@@ -3,7 +3,7 @@ import { expect, test } from 'vitest'
 import {
   ENDPOINTS_PER_MEMBER_MAX,
   formatPoolTag,
-  isHostLocal,
+  isHostLocalAddress,
   isAllowedServerAddress,
   readEndpoints,
 } from './endpoints.ts'
@@ -112,9 +112,9 @@ test('reading random tags never throws', () => {
 
 test('loopback and link-local addresses are recognized', () => {
   for (const ip of ['127.0.0.1', '127.9.9.9', '::1', 'fe80::1', '169.254.0.1', '0.0.0.0'])
-    expect(isHostLocal(ip)).toBe(true)
+    expect(isHostLocalAddress(ip)).toBe(true)
   for (const ip of ['10.0.0.1', '192.168.1.1', '2001:db8::1', 'fd00::1'])
-    expect(isHostLocal(ip)).toBe(false)
+    expect(isHostLocalAddress(ip)).toBe(false)
 })
 
 test("a cloud's metadata address is never accepted as a server, even by a load balancer with a link-local address", () => {

@@ -70,14 +70,14 @@ export function mayHaveServers(member: Announcer): boolean {
  * `port` setting.
  */
 export function usesPortOfPool(member: Announcer): boolean {
-  return isPlainBackend(member) && member.tags['port'] === undefined
+  return announcesServerByPlainTags(member) && member.tags['port'] === undefined
 }
 
 /**
  * Returns true if the member announces a single server in Serf's plain format, which means that it has
  * `role=backend` and no pools in its record.
  */
-function isPlainBackend(member: Announcer): boolean {
+function announcesServerByPlainTags(member: Announcer): boolean {
   const { pools, isStale } = recordOf(member)
   return member.tags['role'] === 'backend' && pools.size === 0 && !isStale
 }
@@ -99,7 +99,7 @@ export function readEndpoints(member: Announcer, plainPool: string) {
  * length rather than to the number of endpoints.
  */
 export function readPortRanges(member: Announcer, plainPool: string): ParsedRanges {
-  return isPlainBackend(member)
+  return announcesServerByPlainTags(member)
     ? parsePlainTags(member.tags, plainPool)
     : parsePools(recordOf(member).pools)
 }
@@ -189,11 +189,11 @@ export function formatPoolTag(endpoints: readonly Omit<Endpoint, 'pool'>[]): str
  * addresses are never allowed, and host-local addresses only if `ownIp` is host-local too.
  */
 export function isAllowedServerAddress(ip: string, ownIp: string): boolean {
-  return !isMetadataAddress(ip) && (!isHostLocal(ip) || isHostLocal(ownIp))
+  return !isMetadataAddress(ip) && (!isHostLocalAddress(ip) || isHostLocalAddress(ownIp))
 }
 
 /** True for loopback, link-local and wildcard addresses, which other hosts cannot use. */
-export function isHostLocal(ip: string): boolean {
+export function isHostLocalAddress(ip: string): boolean {
   return /^(127\.|169\.254\.|0\.|::1$|::$|fe[89ab][0-9a-f]:)/i.test(ip)
 }
 
@@ -238,7 +238,7 @@ function parseRange(pool: string, text: string): PortRange | undefined {
   const first = Number(match[1])
   const last = Number(match[2] ?? first)
   const weight = match[3] === undefined ? undefined : Number(match[3])
-  if (!isPort(first) || !isPort(last) || last < first || !isWeight(weight)) return undefined
+  if (!isPort(first) || !isPort(last) || last < first || !isValidWeight(weight)) return undefined
   const state = match[4] === '!' ? 'draining' : 'ready'
   const origin = match[4] === '?' && { isLabeled: true }
   return { pool, port: first, lastPort: last, weight, state, ...origin }
@@ -253,7 +253,7 @@ function parsePlainTags(tags: Tags, plainPool: string): ParsedRanges {
       `tag pool=${quote(pool)} must consist of 1 to 48 letters, digits, hyphens or underscores`,
     )
   if (!isPort(port)) return toRefusal(`tag port=${quote(tags['port'] ?? '')} is not a port`)
-  if (!isWeight(weight))
+  if (!isValidWeight(weight))
     return toRefusal(`tag weight=${quote(tags['weight'] ?? '')} is not a number from 0 to 256`)
   return { ranges: [{ pool, port, lastPort: port, weight, state: 'plain' }], refused: [] }
 }
@@ -266,7 +266,7 @@ function isPort(port: number): boolean {
   return port >= 1 && port <= 65535
 }
 
-function isWeight(weight: number | undefined): boolean {
+function isValidWeight(weight: number | undefined): boolean {
   return weight === undefined || (weight >= 0 && weight <= 256)
 }
 

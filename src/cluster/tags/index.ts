@@ -42,6 +42,6 @@ export {
   toPeer,
   listAnnouncedPools,
   listUnreadyPools,
-  withoutServices,
+  withoutRefusedServices,
 } from './scale.ts'
 export { getApplicationPrefix, isBalancer, isContainerAgent, withoutInternalTags } from './tags.ts'

@@ -26,7 +26,7 @@ export function getLocalReplicas(member: Announcer): ReadonlyMap<string, LocalRe
  * @param isRefused Receives the pool name, which is undefined for a worker. For local replicas, it also
  *   receives the service name.
  */
-export function withoutServices(
+export function withoutRefusedServices(
   member: SerfMember,
   isRefused: (pool: string | undefined, service?: string) => boolean,
 ): SerfMember & Announcer {

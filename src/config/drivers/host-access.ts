@@ -84,7 +84,7 @@ export interface FileStart {
 }
 
 /**
- * The maximum size of a file to read. `parseText` accepts at most 2^20 characters, and each character
+ * The maximum size of a file to read. `parseYamlOrJson` accepts at most 2^20 characters, and each character
  * takes up to 4 bytes.
  */
 const TEXT_BYTES_MAX = 4 * 2 ** 20

@@ -23,7 +23,7 @@ export async function runWithBuildProgress(
   build: (onLine: (line: string) => void) => Promise<void>,
 ): Promise<void> {
   const id = randomUUID()
-  const sanitize = (text: string) => work.output.safe(text).split('\n')[0]?.slice(0, 200) ?? ''
+  const sanitize = (text: string) => work.output.sanitize(text).split('\n')[0]?.slice(0, 200) ?? ''
   let lines: string[] = []
   const report = (outcome: BuildProgress['outcome'], reason?: string) => {
     const progress = { ...about, id, outcome, reason, lines: lines.map(sanitize) }

@@ -84,7 +84,7 @@ export class Deployment implements DeployDriver, Disposable {
       signal,
       directory: this.#session.directory,
       connectionTo,
-      mayReceive: (host, secret) => this.#mayReceive(this.#intent, host, secret),
+      mayReceive: (host, secret) => this.#mayHostReceiveSecret(this.#intent, host, secret),
     }
     this.#pace = pace
     this.#trees = new Trees(this.#work)
@@ -241,7 +241,7 @@ export class Deployment implements DeployDriver, Disposable {
     this.#session[Symbol.dispose]()
   }
 
-  #mayReceive(intent: Intent | undefined, host: string, secret: Secret): boolean {
+  #mayHostReceiveSecret(intent: Intent | undefined, host: string, secret: Secret): boolean {
     const hasBalancerKey = this.#facts.hosts.some(
       each => each.label === host && isRunningBalancer(each),
     )
@@ -315,7 +315,7 @@ export class Deployment implements DeployDriver, Disposable {
     const work: CommandContext = {
       ...this.#work,
       application,
-      mayReceive: (to, secret) => this.#mayReceive(intent, to, secret),
+      mayReceive: (to, secret) => this.#mayHostReceiveSecret(intent, to, secret),
     }
     assert(input !== undefined, 'a copy comes after the set-up')
     const { packages, delivery, offer } = input
@@ -374,7 +374,7 @@ export class Deployment implements DeployDriver, Disposable {
       await stageAndVerifyVolumes(transfers, input, work)
       return true
     } catch (failure) {
-      await this.#settleVolumes()
+      await this.#cleanUpAfterVolumeStaging()
       if (transfers.some(({ source }) => source.kind === 'written'))
         throw new Error(
           `${messageOf(failure)}\nNo files were lost. To continue WITHOUT the files that the application wrote, remove their path from muster.yaml and deploy again`,
@@ -397,7 +397,7 @@ export class Deployment implements DeployDriver, Disposable {
       await runOnEachHost([host], () => callHost(this.#work, host, 'commit', request))
     }
     await this.#switchToStopped(input)
-    const settled = await this.#settleVolumes()
+    const settled = await this.#cleanUpAfterVolumeStaging()
     for (const transfer of transfers) {
       const replaced = settled
         .get(transfer.to)
@@ -429,7 +429,7 @@ export class Deployment implements DeployDriver, Disposable {
    * Never rejects.
    * @returns Each host's response, or undefined for a host where the cleanup failed.
    */
-  async #settleVolumes() {
+  async #cleanUpAfterVolumeStaging() {
     const work = this.#work
     const settle = (host: string) =>
       callHost(work, host, 'settleVolumes', {}, { signal: undefined }).catch(failure =>

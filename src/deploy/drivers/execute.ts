@@ -7,7 +7,7 @@ import type { Facts, Intent } from '../plan/facts.ts'
 import { createPlan } from '../plan/plan.ts'
 import { DeployRefusedError, type Note, computeNoteKey } from '../plan/sentences.ts'
 import { runsAfterSwitch, type Goal, type Journal, type Step } from '../plan/steps.ts'
-import { findStoppedRelease, planRecovery } from '../plan/recovery.ts'
+import { findDeployToRestart, planRecovery } from '../plan/recovery.ts'
 
 /**
  * The result of a deploy command:
@@ -64,7 +64,7 @@ export async function executeIntent(intent: Intent, driver: DeployDriver): Promi
   })
   if (result.outcome !== 'failed' || !(await restartStoppedRelease(intent, driver, journal)))
     return result
-  return { ...result, goal: { ...result.goal, former: findStoppedRelease(journal) } }
+  return { ...result, goal: { ...result.goal, former: findDeployToRestart(journal) } }
 }
 
 /** Observes, plans and runs the next steps until the command has an outcome. */
@@ -111,7 +111,7 @@ async function restartStoppedRelease(
   driver: DeployDriver,
   journal: Journal,
 ): Promise<boolean> {
-  if (findStoppedRelease(journal) === undefined) return false
+  if (findDeployToRestart(journal) === undefined) return false
   driver.ignoreInterrupt()
   const rollback = planRecovery(intent, await driver.observe(intent), journal)
   return rollback !== undefined && (await executeIntent(rollback, driver)).outcome === 'complete'

@@ -11,7 +11,7 @@ import type { Inspection, RequestFor } from '../protocol/operations.ts'
 import { findPublicIps } from './observe.ts'
 import { Session } from './session.ts'
 import { Connection } from './ssh.ts'
-import { probeAndVerify, type PublicBalancer, probeBalancerPorts } from './outside-probes.ts'
+import { probeAndVerifyAgainstLogs, type PublicBalancer, probeBalancerPorts } from './outside-probes.ts'
 import { applicationPaths } from '../../replicas/applications/schema.ts'
 import { NEW_STATE_DIR } from '../plan/setup.ts'
 
@@ -73,7 +73,7 @@ export async function inspectApplication(
     const requestUrl = toRequestableUrl(url, anyIp)
     const visits = requestUrl
       ? await queue.run(() =>
-          probeAndVerify(
+          probeAndVerifyAgainstLogs(
             () => probeSite(requestUrl, { mayWake, sites: pages }),
             probeLogReaders,
             hasIpv6,

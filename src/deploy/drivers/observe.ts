@@ -11,7 +11,11 @@ import {
   VERSION,
 } from '../../base/tools/index.ts'
 import { isDatabase, listDeclaredPaths, listVolumeUses } from '../../replicas/applications/index.ts'
-import { listBackedUpVolumes, chooseHostToListOffsite, getOffsiteLocation } from '../plan/backups.ts'
+import {
+  listBackedUpVolumes,
+  chooseHostToListOffsiteSnapshots,
+  getOffsiteLocation,
+} from '../plan/backups.ts'
 import { findDivergedCopies } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
 import { listLanguagesToQuery } from '../plan/languages.ts'
@@ -83,7 +87,7 @@ export async function observe(intent: Intent, before: Facts, work: CommandContex
   }
   if (facts.failures.length > 0) return facts
   const site = buildSite(intent, facts)
-  const lastWrites = before.lastWrites ?? (await readLastWrites(site, work))
+  const lastWrites = before.lastWrites ?? (await readLastWriteTimes(site, work))
   const offsite = before.offsite ?? (await listOffsiteSnapshots(site, work))
   if (intent.kind === 'restore') {
     const skipped =
@@ -101,7 +105,7 @@ export async function observe(intent: Intent, before: Facts, work: CommandContex
   return { ...facts, lastWrites, offsite, ways, dns, neighbors, runningCommit }
 }
 
-async function readLastWrites(
+async function readLastWriteTimes(
   { members, volumes }: Site,
   work: CommandContext,
 ): Promise<Facts['lastWrites']> {
@@ -121,7 +125,7 @@ async function surveyHost(
   work: CommandContext,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
-  const request = { next: describeDataForSurvey(intent) }
+  const request = { next: listDataToSurvey(intent) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),
@@ -161,7 +165,7 @@ async function surveySystem(
   return parseSystemSurvey(output, languages)
 }
 
-function describeDataForSurvey({ application, kind }: Intent) {
+function listDataToSurvey({ application, kind }: Intent) {
   const { services } = application
   const volumes: Record<string, string[]> = {}
   for (const service of kind === 'deploy' ? services : [])
@@ -245,7 +249,7 @@ async function probePrivateNetwork(site: Site, work: CommandContext): Promise<Fa
 }
 
 async function listOffsiteSnapshots(site: Site, work: CommandContext): Promise<Facts['offsite']> {
-  const host = chooseHostToListOffsite(site)
+  const host = chooseHostToListOffsiteSnapshots(site)
   if (host === undefined) return undefined
   const offsite = site.intent.kind === 'deploy' ? getOffsiteLocation(site.application) : undefined
   return await callHost(work, host, 'listOffsite', { offsite }).catch(failure => ({

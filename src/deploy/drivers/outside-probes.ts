@@ -12,7 +12,7 @@ const CONNECT_TIMEOUT_MS = 5_000
  * Probes one site, and checks in the load balancers' logs that the probes arrived there.
  * @param probeLogReaders One function for each load balancer, which queries its probe log.
  */
-export async function probeAndVerify(
+export async function probeAndVerifyAgainstLogs(
   probe: () => Promise<Probe[]>,
   probeLogReaders: readonly ((query: RequestFor<'probeLog'>) => Promise<ProbeLog>)[],
   hasIpv6: () => Promise<boolean> = async () => false,

@@ -13,7 +13,7 @@ import type { RequestFor } from '../protocol/operations.ts'
 import { findClosedPorts, OUTSIDE_ALERTS, type SiteProbe } from '../plan/outside-view.ts'
 import type { SiteAccess } from '../plan/steps.ts'
 import { resolveSshHostname } from './ssh.ts'
-import { probeAndVerify, probeBalancerPorts } from './outside-probes.ts'
+import { probeAndVerifyAgainstLogs, probeBalancerPorts } from './outside-probes.ts'
 import { callHost, type CommandContext } from './work.ts'
 
 /**
@@ -140,7 +140,10 @@ async function probeUrl(
         callHost(work, host, 'probeLog', query),
   )
   for (; ; await pause(1_000)) {
-    const probes = await probeAndVerify(() => probeSite(address, { sites, signal }), probeLogReaders)
+    const probes = await probeAndVerifyAgainstLogs(
+      () => probeSite(address, { sites, signal }),
+      probeLogReaders,
+    )
     if (probes.some(({ outcome }) => outcome === 'good')) return undefined
     const failed = probes.find(({ outcome }) => outcome !== 'skipped')
     if (failed?.isOurs || performance.now() >= untilMs || signal.aborted) return failed

@@ -21,8 +21,8 @@ import {
   listRepositoryPaths,
   listProcessDirectories,
   Project,
-  chooseSecretsPart,
-  chooseSettingsPart,
+  chooseReleasePartForSecrets,
+  choosePartForMountedFiles,
   listSitePaths,
 } from '../../application/index.ts'
 import type { Facts, Source } from '../plan/facts.ts'
@@ -81,7 +81,7 @@ export async function collectSource(
   const isUnsent = (path: string) =>
     path !== '.gitignore' && application.include.every(sent => relative(sent, path).startsWith('..'))
   const source = {
-    ...describeFiles(application, code, secrets),
+    ...collectFileFacts(application, code, secrets),
     subject: (await git('log', '-1', '--no-show-signature', '--format=%s'))
       .trim()
       .slice(0, SUBJECT_LENGTH_MAX),
@@ -188,7 +188,7 @@ function extractSecretFiles(application: ApplicationSpec, directory: string): So
       setting: setting.join('.'),
       path,
       isSecret,
-      part: chooseSecretsPart(setting[0]),
+      part: chooseReleasePartForSecrets(setting[0]),
     }))
   const parts = new Set(secrets.map(({ part }) => part))
   for (const part of parts) mkdirSync(`${directory}-${part}`)
@@ -229,14 +229,14 @@ function* listCodeParts(
     for (const { setting, path } of servicePaths)
       if (lstatInside(directory, path) === undefined)
         throw new DeployRefusedError({ code: 'file-not-sent', setting: setting.join('.'), path })
-    yield [chooseSettingsPart(service), treeOf(servicePaths.map(({ path }) => path))]
+    yield [choosePartForMountedFiles(service), treeOf(servicePaths.map(({ path }) => path))]
   }
   const sites = listSitePaths(application)
   if (sites.length > 0 && application.services.every(({ build }) => typeof build !== 'string'))
     yield ['site', treeOf(sites)]
 }
 
-function describeFiles(
+function collectFileFacts(
   application: ApplicationSpec,
   { directory, entries, digest }: LocalTree,
   secrets: SourceFiles['secrets'],

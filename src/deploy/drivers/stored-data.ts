@@ -4,14 +4,14 @@
  */
 import { joinNames, messageOf, printable, UsageError } from '../../base/tools/index.ts'
 import { supportsSqlDump } from '../../host/volumes/index.ts'
-import { isWrittenVolume } from '../../replicas/applications/index.ts'
-import { mergeCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
+import { isWrittenFilesVolume } from '../../replicas/applications/index.ts'
+import { mergeSnapshotCopies, type ListedSnapshot, shortIdOf } from '../../replicas/backups/index.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { decompressPiece } from '../protocol/pieces.ts'
 import { saveArchive } from './local-archives.ts'
 import { Session } from './session.ts'
 import { Connection, ConnectionError } from './ssh.ts'
-import { tryEachCopy, readFromHost, withProgress } from './volume-staging.ts'
+import { tryEachSnapshotCopy, readArchiveFromHost, withProgress } from './volume-staging.ts'
 import { callHost, type HostCallContext, type Output } from './work.ts'
 
 /** Gives access to one application's volumes and snapshots on the hosts that are reachable over SSH. */
@@ -71,7 +71,7 @@ export class StoredData implements Disposable {
     options: { snapshot: string | undefined; host: string | undefined },
   ): Promise<string> {
     const { snapshot: snapshotId } = options
-    if (snapshotId === undefined && !isWrittenVolume(volume)) {
+    if (snapshotId === undefined && !isWrittenFilesVolume(volume)) {
       const host = options.host ?? (await this.findVolumeHost(volume, true))
       await this.#download(host, { volume, asDump: true, isStopped: false }, undefined, directory)
       return `the volume ${volume} on ${host}`
@@ -87,7 +87,7 @@ export class StoredData implements Disposable {
         ),
       )
     const { method, bytes } = snapshot
-    await tryEachCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
+    await tryEachSnapshotCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
       this.#download(
         host,
         { volume, snapshot: { id, method, isOffsite }, asDump: true, isStopped: false },
@@ -169,7 +169,11 @@ export class StoredData implements Disposable {
   ): Promise<void> {
     const { output, signal } = this.#work
     output.progress(`reading ${request.volume}`, host)
-    const { format, bytes = estimatedBytes, pieces } = await readFromHost(this.#work, host, request)
+    const {
+      format,
+      bytes = estimatedBytes,
+      pieces,
+    } = await readArchiveFromHost(this.#work, host, request)
     async function* chunks() {
       const show = (progress: string) => output.progress(`${progress} of ${request.volume}`, host)
       for await (const { payload } of withProgress(pieces, format === 'tar' ? bytes : undefined, show))
@@ -217,7 +221,7 @@ export class StoredData implements Disposable {
         return { host, ...list }
       }),
     )
-    return mergeCopies([
+    return mergeSnapshotCopies([
       ...lists.map(({ host, snapshots = [] }) => ({ host, isOffsite: false, snapshots })),
       ...lists.map(({ host, offsite = [] }) => ({ host, isOffsite: true, snapshots: offsite })),
     ])

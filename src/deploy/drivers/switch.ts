@@ -89,7 +89,7 @@ async function runDeployJob(
     skipsPreDeploy: skipsPreDeploy || offer.keepsDatabases === true,
   }
   const begun = await callHost(work, host, 'begin', request, UNINTERRUPTED)
-  if (begun.id !== id) return await awaitOtherJob(host, begun, work)
+  if (begun.id !== id) return await waitForOtherDeploy(host, begun, work)
   const interrupt = () => {
     output.say(
       'interrupted; the hosts are rolling back, and will finish even if you press Ctrl-C again',
@@ -112,7 +112,7 @@ async function runDeployJob(
   return report.missed.length === 0 ? 'complete' : 'incomplete'
 }
 
-async function awaitOtherJob(
+async function waitForOtherDeploy(
   host: string,
   job: DeployBegun,
   work: HostCallContext,

@@ -81,7 +81,7 @@ export async function stageAndVerifyVolumes(
  * Starts reading a volume or snapshot from a host as an archive. The returned `pieces` don't include
  * the `LAST_PIECE` end marker.
  */
-export async function readFromHost(
+export async function readArchiveFromHost(
   work: HostCallContext,
   host: string,
   request: RequestFor<'beginRead'>,
@@ -131,7 +131,7 @@ async function stageTransfer(
   { release }: Staging,
   work: CommandContext,
 ): Promise<void> {
-  const send = async (archive: Awaited<ReturnType<typeof readFromHost>>, importFor?: string) => {
+  const send = async (archive: Awaited<ReturnType<typeof readArchiveFromHost>>, importFor?: string) => {
     await callHost(work, to, 'beginWrite', { volume, format: archive.format, importFor })
     const show = (progress: string) => work.output.progress(`${progress} of ${volume}`, to)
     for await (const piece of withProgress(archive.pieces, archive.bytes, show))
@@ -149,7 +149,7 @@ async function stageTransfer(
       if (source.from === to)
         return void (await callHost(work, to, 'stage', { volume, source: { kind: 'dump' } }))
       return await send(
-        await readFromHost(work, source.from, {
+        await readArchiveFromHost(work, source.from, {
           volume,
           asDump: source.kind === 'dump',
           isStopped: true,
@@ -164,7 +164,7 @@ async function stageTransfer(
       return await send({ format, bytes, pieces: toPieces(chunks) }, release)
     }
     case 'snapshot':
-      return await tryEachCopy(source, work, async ({ id, host, isOffsite }) => {
+      return await tryEachSnapshotCopy(source, work, async ({ id, host, isOffsite }) => {
         const snapshot = {
           id,
           method: source.method,
@@ -175,7 +175,7 @@ async function stageTransfer(
             volume,
             source: { kind: 'snapshot', ...snapshot },
           }))
-        const archive = await readFromHost(work, host, {
+        const archive = await readArchiveFromHost(work, host, {
           volume,
           snapshot,
           asDump: false,
@@ -187,7 +187,7 @@ async function stageTransfer(
 }
 
 /** Calls `attempt` with each copy of a snapshot until one succeeds, because a copy may be damaged. */
-export async function tryEachCopy(
+export async function tryEachSnapshotCopy(
   { copies }: { readonly copies: readonly ListedCopy[] },
   work: HostCallContext,
   attempt: (copy: ListedCopy) => Promise<void>,

@@ -19,7 +19,7 @@ export interface Output {
   /** Shows a temporary status line about the current activity. */
   progress(text: string, host?: string): void
   /** Masks the application's secrets, and makes the text printable. */
-  safe(text: string): string
+  sanitize(text: string): string
   remark(remark: Remark): void
 }
 

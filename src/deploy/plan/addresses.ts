@@ -5,10 +5,10 @@
  * meant for that host (docs/decisions/0071).
  */
 import { toHostLabel } from '../../application/index.ts'
-import { isTunnelRange, type Peer } from '../protocol/tunnel.ts'
+import { isInFreeTunnelRange, type Peer } from '../protocol/tunnel.ts'
 import { isRunningBalancer } from './balancers.ts'
 import type { HostFacts, Member } from './facts.ts'
-import { findReleaseIps, type Site, willBeBalancer } from './site.ts'
+import { findHostIpsInReleases, type Site, willBeBalancer } from './site.ts'
 import type { RuleResults } from './steps.ts'
 
 export function* checkAddresses(
@@ -93,7 +93,7 @@ export function listRecordedPeers(
     ...members.filter(({ label }) => label !== about),
   ])
   return all.filter(
-    ({ ip, isInside }) => !isInside || isTunnelRange(ip, listNetworkRoutes(nextBalancers)),
+    ({ ip, isInside }) => !isInside || isInFreeTunnelRange(ip, listNetworkRoutes(nextBalancers)),
   )
 }
 
@@ -112,5 +112,5 @@ function listRecordedIps(
   label: string,
 ): string[] {
   const peers = listRecordedPeers(site, label).filter(peer => peer.label === label)
-  return [...findReleaseIps(site, label), ...peers.map(({ ip }) => ip)]
+  return [...findHostIpsInReleases(site, label), ...peers.map(({ ip }) => ip)]
 }

@@ -5,12 +5,12 @@ import { isSameVolume, listVolumeUses } from '../../replicas/applications/index.
 import type { Volume } from '../../replicas/applications/schema.ts'
 import { resolveBackupIntervalMs, isBackedUp } from '../../replicas/backups/index.ts'
 import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
-import { isAccepted, computeConsentToken } from './consent.ts'
+import { isConsentGiven, computeConsentToken } from './consent.ts'
 import { type HostFacts, labelsOf, type Member } from './facts.ts'
-import { chooseBackupHost, listDataHosts, listOffsiteHosts } from './secrets.ts'
+import { chooseBackupHost, listDataHosts, listHostsWithOffsiteCredentials } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
-import { findNextDatabaseServer } from './find-transfers.ts'
+import { findDatabaseInNextRelease } from './find-transfers.ts'
 
 /**
  * Yields the steps that update each host's backup settings, and the related findings.
@@ -32,7 +32,7 @@ export function* planBackups(
     const { settings: before } = agent.backups
     const isSource = sources.includes(member)
     const copyHost = isSource ? chooseBackupHost(application, host) : undefined
-    const mayUpload = listOffsiteHosts(application).includes(host)
+    const mayUpload = listHostsWithOffsiteCredentials(application).includes(host)
     if (listDataHosts(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
     const pulled = [
       // Keep copying the backups of hosts that this deploy doesn't reach, such as a skipped or lost
@@ -102,7 +102,7 @@ export function listBackedUpVolumes({ services, backup }: ApplicationSpec): stri
  * Chooses the host that lists the snapshots in `backup.repository`. Returns undefined if the plan
  * doesn't need that list, or if no host is able to read it yet.
  */
-export function chooseHostToListOffsite({
+export function chooseHostToListOffsiteSnapshots({
   intent,
   application,
   members,
@@ -113,7 +113,7 @@ export function chooseHostToListOffsite({
     return members.find(
       ({ label, agent }) =>
         agent.backups.settings?.offsite &&
-        (agent.isBalancer || listOffsiteHosts(application).includes(label)),
+        (agent.isBalancer || listHostsWithOffsiteCredentials(application).includes(label)),
     )?.label
   if (intent.kind !== 'deploy' || intent.unset.length > 0 || !getOffsiteLocation(application))
     return undefined
@@ -124,7 +124,7 @@ export function chooseHostToListOffsite({
   )
   const able = members.filter(({ system }) => system.programs.includes('restic'))
   return isNeeded
-    ? listOffsiteHosts(application).find(host => labelsOf(able).includes(host))
+    ? listHostsWithOffsiteCredentials(application).find(host => labelsOf(able).includes(host))
     : undefined
 }
 
@@ -138,7 +138,7 @@ function* reportVolumeBackup(
   const { name, host: on } = volume
   const { settings: before } = agent.backups
   const isNew = !volumes.some(known => known.isCurrent && isSameVolume(known, volume))
-  const method = findNextDatabaseServer(site, volume)?.engine ?? 'files'
+  const method = findDatabaseInNextRelease(site, volume)?.engine ?? 'files'
   if (!isBackedUp(name, settings)) {
     if (isNew && !settings.exclude.includes(name))
       yield { code: 'path-without-backup', volume: name, on }
@@ -168,7 +168,7 @@ function* checkBackupHost(
   const isInFile = site.application.hosts.some(({ destination }) => toHostLabel(destination) === from)
   if (from === undefined || to === undefined || from === to || !isInFile) return
   const token = computeConsentToken(site, 'backup-host-changes', label, to)
-  if (!isAccepted(site, token)) yield { code: 'backup-host-changes', on: label, from, to, token }
+  if (!isConsentGiven(site, token)) yield { code: 'backup-host-changes', on: label, from, to, token }
 }
 
 function resolveBackupPassword({ facts }: Pick<Site, 'facts'>, { label, agent }: Member): string {

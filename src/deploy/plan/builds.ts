@@ -9,8 +9,8 @@ import {
   createDownloadCommands,
   chooseHostPorts,
   MISE,
-  createOrigin,
-  chooseProcessPart,
+  createReleaseOrigin,
+  chooseReleasePartForProcesses,
   saltedHash,
   listSitePaths,
   withAddresses,
@@ -21,15 +21,15 @@ import { type Origin, releaseNameOf, type Volume } from '../../replicas/applicat
 import { planBuildDatabases } from './build-databases.ts'
 import { type DeployIntent, type HostFacts, labelsOf, type Member } from './facts.ts'
 import { planInstall } from './hosts.ts'
-import { listBuildHosts, withStandbys } from './secrets.ts'
+import { listBuildHosts, withBackupHosts } from './secrets.ts'
 import { type Site, willBeBalancer } from './site.ts'
 import type { RuleResults, Step } from './steps.ts'
 import {
-  hasTree,
+  isTreeOnAnyMember,
   toTreeKey,
-  describeHostKind,
+  describeHostKindForBuild,
   type NeededPart,
-  listNeededParts,
+  listNeededReleaseParts,
   type Target,
   buildTarget,
   withSiteAddresses,
@@ -65,7 +65,7 @@ export function* planBuilds(site: Site, intent: DeployIntent): RuleResults<Targe
   const commit = releaseWithSameCode === undefined ? source.commit : releaseWithSameCode.origin.commit
   const fileSalt = history.releases.find(past => past.origin.fileSalt)?.origin.fileSalt ?? salt
   const origin = {
-    ...createOrigin({ ...application, commit }, salt, source.digest),
+    ...createReleaseOrigin({ ...application, commit }, salt, source.digest),
     trees,
     ports,
     fileSalt,
@@ -106,7 +106,7 @@ function* planTrees(
   const trees: Origin['trees'] = {}
   const steps: Step[] = []
   for (const [part, needs] of groupBy(
-    listNeededParts(site, withStandbys(addressed.application)),
+    listNeededReleaseParts(site, withBackupHosts(addressed.application)),
     need => need.part,
   )) {
     for (const need of needs) {
@@ -228,10 +228,13 @@ function planTree(
     })
   }
   const builder =
-    part === 'site' ? chooseSiteBuilder(site, site.members) : kind && chooseBuilder(site, need)
+    part === 'site' ? chooseStaticSiteBuilder(site, site.members) : kind && chooseBuilder(site, need)
   if (!builder) return { tree: `${part}.${source.secretDigests[part] ?? source.digest}` }
   const only = part === 'site' ? listSitePaths(site.application) : undefined
-  if (only === undefined || chooseProcessPart(site.application, builder.destination) === 'site')
+  if (
+    only === undefined ||
+    chooseReleasePartForProcesses(site.application, builder.destination) === 'site'
+  )
     return planTreeFromCommands(site, intent, builder, salt, only)
   // Take the static site from the application's build, because a second build could produce different
   // file names.
@@ -265,7 +268,7 @@ function planTreeFromCommands(
   const recipe = [
     source.digest,
     [application.packages, listCommands(site.unaddressed)],
-    only ?? describeHostKind(application, 'app', builder),
+    only ?? describeHostKindForBuild(application, 'app', builder),
   ]
   const prefix = computeTreePrefix(only ? 'site' : 'app', salt, recipe)
   // Add the Git commit only after the build's name (`prefix`) has been computed, so that another commit
@@ -304,7 +307,7 @@ function reuseOrBuildTree(
   // a load balancer reports it, but the load balancers may have missed the deploy that built it. So
   // also accept a tree that all of `hosts` report. This is safe because those hosts would otherwise
   // build the tree, so they control its contents anyway.
-  const vouched = site.history.listTrustedTrees(hosts).filter(name => hasTree(site, name))
+  const vouched = site.history.listTrustedTrees(hosts).filter(name => isTreeOnAnyMember(site, name))
   const tree = [...vouched, ...site.facts.built].find(name => name.startsWith(prefix))
   return tree === undefined ? { tree: `${prefix}.${UNBUILT}`, step } : { tree }
 }
@@ -313,13 +316,13 @@ function reuseOrBuildTree(
  * Chooses the host that builds the static sites, preferring a host that needs the complete build
  * anyway. Returns undefined if no service has a build command.
  */
-export function chooseSiteBuilder<Host extends HostFacts>(
+export function chooseStaticSiteBuilder<Host extends HostFacts>(
   site: Pick<Site, 'intent' | 'application' | 'named'>,
   hosts: readonly Host[],
 ): Host | undefined {
   const { application } = site
   const having = (part: string) =>
-    hosts.filter(({ destination }) => chooseProcessPart(application, destination) === part)
+    hosts.filter(({ destination }) => chooseReleasePartForProcesses(application, destination) === part)
   if (!application.services.some(({ build }) => typeof build === 'string')) return undefined
   const allowed = hosts.filter(({ label }) =>
     listBuildHosts(application, site.intent.skipped).includes(label),
@@ -335,7 +338,7 @@ export function chooseSiteBuilder<Host extends HostFacts>(
 /**
  * Chooses the host that builds a part of the release. If none of the hosts that need the part is
  * allowed to build, it chooses another host whose builds are compatible with them (see
- * `describeHostKind`).
+ * `describeHostKindForBuild`).
  */
 function chooseBuilder(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'named'>,
@@ -344,8 +347,8 @@ function chooseBuilder(
   const preferred = chooseBestBuildHost(site, hosts)
   if (listBuildHosts(site.application, site.intent.skipped).includes(preferred?.label ?? ''))
     return preferred
-  const other = chooseSiteBuilder(site, site.members)
-  return other && describeHostKind(site.application, part, other) === kind ? other : preferred
+  const other = chooseStaticSiteBuilder(site, site.members)
+  return other && describeHostKindForBuild(site.application, part, other) === kind ? other : preferred
 }
 
 /**

@@ -31,7 +31,7 @@ export type AbandonedVolume = VolumeUse & { readonly label: string }
  * @param abandoned the volumes that the next release no longer uses
  * @param emptyVolumes the volumes of the next release that have no data yet
  */
-export function pairVolumes(
+export function pairAbandonedWithEmptyVolumes(
   directory: string,
   abandoned: readonly AbandonedVolume[],
   emptyVolumes: readonly VolumeUse[],

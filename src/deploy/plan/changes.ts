@@ -25,8 +25,9 @@ export interface ReleaseDifference {
 
 export function listReleaseChanges(before: Release | undefined, after: Release): ReleaseDifference[] {
   const none: Release['settings'] = { services: {} }
-  const { services: old, ...oldSections } = before === undefined ? none : stripBuildNames(before)
-  const { services: next, ...sections } = stripBuildNames(after)
+  const { services: old, ...oldSections } =
+    before === undefined ? none : settingsWithoutBuildIds(before)
+  const { services: next, ...sections } = settingsWithoutBuildIds(after)
   const serviceChanges = Object.keys({ ...next, ...old }).flatMap(
     (fullName): ReleaseDifference | [] => {
       const name = toShortName(fullName)
@@ -114,7 +115,7 @@ function listServiceArtifacts({ trees = [], settings }: Release, name: string): 
  * (`trees`) and the tags of its images. A change to those names is reported once, as a rebuild, rather
  * than in every setting that mentions them.
  */
-function stripBuildNames({ trees = [], settings }: Release): Release['settings'] {
+function settingsWithoutBuildIds({ trees = [], settings }: Release): Release['settings'] {
   const strip = (value: unknown): unknown => {
     if (typeof value === 'string')
       return value.startsWith(BUILT_IMAGE_REGISTRY)

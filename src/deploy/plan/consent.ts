@@ -24,7 +24,7 @@ export function computeConsentToken(
   return saltedHash(intent.application.name, [lastDeploy, action, ...subject]).slice(0, 8)
 }
 
-export function isAccepted({ intent }: Pick<Site, 'intent'>, token: string | undefined): boolean {
+export function isConsentGiven({ intent }: Pick<Site, 'intent'>, token: string | undefined): boolean {
   return token !== undefined && intent.accepted.includes(token)
 }
 

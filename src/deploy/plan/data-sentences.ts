@@ -10,7 +10,7 @@ import type { Engine } from '../../host/volumes/schema.ts'
 import {
   type DataAdvice,
   PROCESSES,
-  toWrittenVolumeName,
+  toWrittenFilesVolumeName,
   formatYamlList,
 } from '../../replicas/applications/index.ts'
 import { type ListedSnapshot, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
@@ -123,7 +123,7 @@ export const DATA_REFUSALS = {
       moves
         ? `To keep the data, keep ${on} in "hosts", and give the service: hosts: [${on}]. To move it: ${manual}/guides/data.md#move-a-volume\n${restoreHostHint(on, { fileOption })}`
         : `To keep the data, leave this line in the service: ${line}`,
-      ...carryOverText(left, wording),
+      ...dataTransferInstructions(left, wording),
       `To continue WITHOUT that data, ${consentText(left)}. Its files are not deleted`,
     ].join('\n')
   },
@@ -152,12 +152,12 @@ export const DATA_REFUSALS = {
       `To start WITHOUT that data, ${consentText(fields)}`,
     ].join('\n'),
   'nothing-to-restore': ({ problem }: { problem: string | undefined }, wording: Wording) =>
-    `${problem ? `${offsiteText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${listSnapshotsHint(wording)}`,
+    `${problem ? `${unreadableRepositoryText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${listSnapshotsHint(wording)}`,
   'snapshot-unknown': (
     fields: { id: string; isAmbiguous: boolean; problem: string | undefined },
     wording: Wording,
   ) =>
-    `${fields.problem ? `${offsiteText(fields.problem)}\n` : ''}${fields.isAmbiguous ? 'several snapshots have' : 'no snapshot has'} an ID that begins with ${fields.id}. ${listSnapshotsHint(wording)}`,
+    `${fields.problem ? `${unreadableRepositoryText(fields.problem)}\n` : ''}${fields.isAmbiguous ? 'several snapshots have' : 'no snapshot has'} an ID that begins with ${fields.id}. ${listSnapshotsHint(wording)}`,
   'snapshot-of-other-volume': (
     { id, volume }: { id: string; volume: string },
     { fileOption }: Wording,
@@ -204,7 +204,7 @@ export const DATA_REFUSALS = {
   'volume-of-other-name': (refusal: VolumeConsent<{ other: string } & Carried>, wording: Wording) =>
     [
       `${volumeText(refusal)} was used by ${refusal.other}. If you renamed that application, it would now start without its data. To keep the data, keep the old name: name: ${refusal.other}`,
-      ...carryOverText(refusal, wording),
+      ...dataTransferInstructions(refusal, wording),
       `If this is another application, or to continue WITHOUT that data, ${consentText(refusal)}. Its files are not deleted`,
     ].join('\n'),
   'volume-not-empty': (refusal: VolumeConsent) =>
@@ -240,13 +240,13 @@ export const DATA_REFUSALS = {
     `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
   'written-files': (written: WrittenWithAdvice, wording: Wording) =>
     [
-      `${writtenText(written)}, outside the application's volumes`,
+      `${writtenPathsSentence(written)}, outside the application's volumes`,
       ...adviceText(written, wording),
       `To continue WITHOUT these files, ${consentText(written)}. They are kept as a snapshot`,
     ].join('\n'),
   'link-replaced': (written: Written & Consent) =>
     [
-      replacedLinkText(written),
+      replacedSymlinkText(written),
       `To continue with the older files in the volume, ${consentText(written)}. The newer ones are kept as a snapshot, which you can export and import`,
     ].join('\n'),
   'written-files-differ': ({
@@ -264,7 +264,7 @@ export const DATA_REFUSALS = {
       ),
     ].join('\n'),
   'written-files-unread': (unread: Writer<Consent & { problem: string }>) =>
-    `${writerText(unread.replica)} may have written data outside its volumes, but the search for such files failed: ${printable(unread.problem)}\nTo continue without them, ${consentText(unread)}`,
+    `${replicaOrApplicationText(unread.replica)} may have written data outside its volumes, but the search for such files failed: ${printable(unread.problem)}\nTo continue without them, ${consentText(unread)}`,
 }
 
 const BACKUP_PAUSE_NOTES: Record<Engine, string> = {
@@ -309,7 +309,8 @@ export const DATA_NOTES = {
     `note: ${service} will run ${image} again, because that image wrote the restored files. Set that image in muster.yaml too, or the next deploy will change the image again`,
   'pre-deploy-missed': ({ service }: { service: string }, { fileOption }: Wording) =>
     `note: the pre_deploy command of ${service} has run since this snapshot was taken, so the restored data may lack a migration. To run it again: ${shell`muster run ${service}`}${fileOption} -- COMMAND`,
-  'offsite-unread': ({ problem }: { problem: string }) => `warning: ${offsiteText(problem)}`,
+  'offsite-unread': ({ problem }: { problem: string }) =>
+    `warning: ${unreadableRepositoryText(problem)}`,
   'volume-not-restored': ({ volume }: { volume: string }) =>
     `warning: the volume ${volume} is NOT restored, because no snapshot matches it`,
   'hosts-overridden': ({ service, to }: { service: string; to: string }) =>
@@ -318,24 +319,24 @@ export const DATA_NOTES = {
     `warning: this release runs without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-found': (written: WrittenWithAdvice, wording: Wording) =>
     [
-      `warning: ${writtenText(written)} outside its volumes, so this data has NO BACKUP`,
+      `warning: ${writtenPathsSentence(written)} outside its volumes, so this data has NO BACKUP`,
       ...(wording.isAnswered ? [] : adviceText(written, wording)),
     ].join('\n'),
   'link-replaced-found': (written: Written) =>
-    `warning: this data has NO BACKUP: ${replacedLinkText(written)}`,
+    `warning: this data has NO BACKUP: ${replacedSymlinkText(written)}`,
   'written-files-unchecked': ({ replica, problem }: Writer<{ problem: string }>) =>
-    `warning: ${writerText(replica)} may have data without a backup, because the search for files outside its volumes failed: ${printable(problem)}`,
+    `warning: ${replicaOrApplicationText(replica)} may have data without a backup, because the search for files outside its volumes failed: ${printable(problem)}`,
   'written-files-aside': (written: Written) =>
-    `warning: ${writtenText(written)}. These files are kept as a snapshot, and the next release starts without them`,
+    `warning: ${writtenPathsSentence(written)}. These files are kept as a snapshot, and the next release starts without them`,
   'written-files-unknown': ({ replica, problem }: Writer<{ problem: string }>) =>
-    `warning: could not find out which files ${writerText(replica)} wrote, and the next release starts without them: ${problem}`,
+    `warning: could not find out which files ${replicaOrApplicationText(replica)} wrote, and the next release starts without them: ${problem}`,
   'clean-keeps-data': (_fields: object) =>
     'note: the volumes are not changed. Check them for anything that an intruder may have left behind',
 }
 
-function replacedLinkText(written: Written): string {
+function replacedSymlinkText(written: Written): string {
   return [
-    `${writtenText(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
+    `${writtenPathsSentence(written)}. That path is in "data", but the application has replaced its symlink, so these files are not in the volume`,
     'This happens when a program saves a file by renaming another file over it. To keep the files, put their parent directory in "data" instead',
   ].join('\n')
 }
@@ -369,7 +370,7 @@ function adviceText(
     lines.push(
       `No volume can keep ${joinNames(loose.map(printable))} at that path. FIRST change the application's code or configuration so that it stores these files in ${directory}, and make sure that ${service} has "${setting}". Otherwise the application won't find its data after the move. Then copy the files into the volume:`,
       `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
-      `  ${shell`muster volumes export ${toWrittenVolumeName(replica)} ../written`}${fileOption}`,
+      `  ${shell`muster volumes export ${toWrittenFilesVolumeName(replica)} ../written`}${fileOption}`,
       `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,
     )
   }
@@ -380,7 +381,7 @@ function adviceText(
   ]
 }
 
-function carryOverText({ carryOver }: Carried, { fileOption }: Wording): string[] {
+function dataTransferInstructions({ carryOver }: Carried, { fileOption }: Wording): string[] {
   if (carryOver === undefined) return []
   const { formerName, mustRemove, exports, imports, tokens } = carryOver
   const removal = `  ${shell`muster deploy --remove`}${fileOption}${formerName ? `    # with "name: ${formerName}" in muster.yaml` : ''}`
@@ -448,7 +449,7 @@ export function restoreHostHint(host: string, { fileOption }: Pick<Wording, 'fil
   )
 }
 
-function offsiteText(problem: string): string {
+function unreadableRepositoryText(problem: string): string {
   return `cannot read backup.repository. Check that setting, backup.password and backup.env: ${problem}`
 }
 
@@ -460,13 +461,13 @@ function consentText({ token }: Consent): string {
   return shell`add --accept ${token}`
 }
 
-function writerText(replica: string): string {
+function replicaOrApplicationText(replica: string): string {
   return replica === PROCESSES ? 'the application' : replica
 }
 
-function writtenText({ replica, paths }: Written): string {
+function writtenPathsSentence({ replica, paths }: Written): string {
   const names = paths.slice(0, 8).map(writtenPathText)
-  return `${writerText(replica)} has written ${joinNames([...names, ...(paths.length > 8 ? ['more'] : [])])}`
+  return `${replicaOrApplicationText(replica)} has written ${joinNames([...names, ...(paths.length > 8 ? ['more'] : [])])}`
 }
 
 /**

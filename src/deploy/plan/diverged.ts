@@ -5,10 +5,10 @@
  */
 import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { buildVolumeConsent, type ConsentContext, isAccepted } from './consent.ts'
+import { buildVolumeConsent, type ConsentContext, isConsentGiven } from './consent.ts'
 import type { Facts, Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { listOffsiteHosts } from './secrets.ts'
+import { listHostsWithOffsiteCredentials } from './secrets.ts'
 import type { RuleResults } from './steps.ts'
 
 /**
@@ -61,7 +61,7 @@ export function findDivergedCopies(
  * @returns all volumes, with the chosen copies marked as current, or undefined if a choice is still
  *   missing
  */
-export function* chooseCopies(
+export function* chooseBetweenDivergedCopies(
   site: ConsentContext & {
     readonly members: readonly Member[]
     readonly volumes: readonly KnownVolume[]
@@ -71,14 +71,14 @@ export function* chooseCopies(
   let volumes: KnownVolume[] | undefined = [...site.volumes]
   // A copy that isn't trusted yet only becomes trusted if `muster.yaml` places data or backups on its
   // host. Otherwise a compromised host could obtain a database's secrets by claiming to have a copy.
-  const entitled = listOffsiteHosts(site.intent.application)
+  const entitled = listHostsWithOffsiteCredentials(site.intent.application)
   for (const copies of findDivergedCopies(site.members, site.volumes)) {
     const choices = copies.map(copy => ({
       ...buildVolumeConsent(site, 'copies-diverged', copy),
       generation: copy.generation,
       lastWriteMs: lastWrites?.[`${copy.name} ${copy.host}`],
     }))
-    const chosen = copies.filter((_, index) => isAccepted(site, choices[index]?.token))
+    const chosen = copies.filter((_, index) => isConsentGiven(site, choices[index]?.token))
     const [winner] = chosen
     if (chosen.length !== 1) {
       yield { code: 'copies-diverged', volume: copies[0]?.name ?? '', choices }

@@ -117,7 +117,7 @@ export interface Facts {
    * host was reached, and the address that the connection came from. Null if the host wasn't reachable.
    */
   readonly ways: Readonly<Record<string, { ip: string; from: string } | null>>
-  /** The snapshots in `backup.repository`, as listed by the host from `chooseHostToListOffsite`. */
+  /** The snapshots in `backup.repository`, as listed by the host from `chooseHostToListOffsiteSnapshots`. */
   readonly offsite?: { readonly snapshots: readonly Snapshot[]; readonly problem?: string } | undefined
   /**
    * For a restore: the skipped hosts that are still reachable over SSH, each with the volumes whose

@@ -8,7 +8,7 @@ import { toFullName, toShortName } from '../../cluster/tags/tags.ts'
 import {
   DATA_DIR,
   detectDataMounts,
-  isServerMount,
+  isDatabaseServerMount,
   isWithin,
   normalizePath,
   type WrittenPath,
@@ -23,7 +23,7 @@ import {
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
 import type { WrittenFiles } from '../../replicas/applications/schema.ts'
-import { buildVolumeConsent, isAccepted, computeConsentToken } from './consent.ts'
+import { buildVolumeConsent, isConsentGiven, computeConsentToken } from './consent.ts'
 import type { Facts, Intent, Member } from './facts.ts'
 import type { Note } from './sentences.ts'
 import { type Site, buildSite } from './site.ts'
@@ -53,7 +53,7 @@ export function* findWrittenFilesToMove(
   }))
   const chosen =
     candidates.length > 1
-      ? candidates.find((_, index) => isAccepted(site, choices[index]?.token))
+      ? candidates.find((_, index) => isConsentGiven(site, choices[index]?.token))
       : first
   if (chosen === undefined) yield { code: 'written-files-differ', host, volume, choices }
   const mixing = buildVolumeConsent(
@@ -62,18 +62,18 @@ export function* findWrittenFilesToMove(
     volumes.find(old => isSameVolume(old, use)) ?? { ...use, generation: 0 },
   )
   const { hasFiles, obstacle } = agent?.found[volume] ?? {}
-  if (volume !== DATA_DIR && hasFiles && !obstacle && !isAccepted(site, mixing.token)) yield mixing
+  if (volume !== DATA_DIR && hasFiles && !obstacle && !isConsentGiven(site, mixing.token)) yield mixing
   return { kind: 'written', ...(chosen ?? first) }
 }
 
 /**
  * Refuses a command that would leave behind data that was written outside the volumes.
- * @param lacking the hosts that are about to receive the release
+ * @param hostsLackingRelease the hosts that are about to receive the release
  */
 export function* checkWrittenFiles(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes' | 'transfers'>,
   target: Target,
-  lacking: readonly Member[],
+  hostsLackingRelease: readonly Member[],
 ): RuleResults {
   const { intent, application } = site
   const isClean = intent.kind === 'deploy' && intent.isClean
@@ -83,14 +83,14 @@ export function* checkWrittenFiles(
       ? source.paths.map(path => ({ volume, host: to, replica: source.replica, path }))
       : [],
   )
-  for (const member of stopsAll ? site.members : lacking)
+  for (const member of stopsAll ? site.members : hostsLackingRelease)
     for (const { replica, paths, problem } of member.agent.written) {
       if (!stopsAll && !willReplaceReplica(site, target, member, replica)) continue
       const host = member.label
       const token = computeConsentToken(site, 'written-files', host, replica)
       // A restore must never be blocked by this check, and the files are saved in a snapshot anyway.
       const setsAside =
-        isAccepted(site, token) ||
+        isConsentGiven(site, token) ||
         intent.kind === 'restore' ||
         (intent.kind === 'rollback' && intent.isRecovery)
       const findMoves = ({ path }: WrittenPath) =>
@@ -102,7 +102,7 @@ export function* checkWrittenFiles(
         path => !findMoves(path).some(move => move.host === host && move.replica === replica),
       )
       const isServer = ({ path }: WrittenPath) =>
-        detectDataMounts({ volumes: [`any:${path}`] }).some(isServerMount)
+        detectDataMounts({ volumes: [`any:${path}`] }).some(isDatabaseServerMount)
       const blocking = setsAside
         ? []
         : left.filter(

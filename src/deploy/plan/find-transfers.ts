@@ -4,21 +4,21 @@
  * come from.
  */
 import { toHostLabel } from '../../application/index.ts'
-import { isBindMount, isServerMount } from '../../host/volumes/index.ts'
+import { isBindMount, isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { isSameVolume, type VolumeUse, listWritableMounts } from '../../replicas/applications/index.ts'
 import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
-import { buildVolumeConsent, isAccepted } from './consent.ts'
+import { buildVolumeConsent, isConsentGiven } from './consent.ts'
 import { labelsOf, type Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Site } from './site.ts'
 import {
-  checkNamedSnapshots,
+  checkRequestedSnapshots,
   chooseSnapshot,
   listRequestedSnapshots,
   latestHostTimeMs,
-  offerSnapshots,
+  requireSnapshotChoice,
   type VolumePlacement,
-  computeReplacementToken,
+  computeReplacementConsentToken,
 } from './snapshots.ts'
 import type { RuleResults, Transfer, TransferSource } from './steps.ts'
 import { listUsedVolumes } from './volume-rules.ts'
@@ -70,7 +70,7 @@ export function* findTransfers(
  * Finds the database server that uses a volume in the next release, and returns the service and its
  * database engine.
  */
-export function findNextDatabaseServer(
+export function findDatabaseInNextRelease(
   { application }: Pick<Site, 'application'>,
   { name, host }: Pick<VolumeUse, 'name' | 'host'>,
 ) {
@@ -78,7 +78,8 @@ export function findNextDatabaseServer(
     hosts.map(toHostLabel).includes(host),
   ))
     for (const mount of listWritableMounts(service))
-      if (mount.volume === name && isServerMount(mount)) return { service, engine: mount.engine }
+      if (mount.volume === name && isDatabaseServerMount(mount))
+        return { service, engine: mount.engine }
   return undefined
 }
 
@@ -95,12 +96,13 @@ function* findForeignSource(
   const { intent, members, application } = site
   // There is nothing to transfer if an earlier round of this command or an interrupted command already
   // did it, or if the operator agreed to abandon the data.
-  if (isAccepted(site, former?.filledBy) || (former && isAbandoned(site, former))) return undefined
+  if (isConsentGiven(site, former?.filledBy) || (former && isVolumeLossAccepted(site, former)))
+    return undefined
   const isShared = next.some(other => other !== use && other.name === use.name)
   const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
   let source: TransferSource | undefined
   if (path !== undefined)
-    source = { kind: 'archive', path, engine: findNextDatabaseServer(site, use)?.engine ?? 'files' }
+    source = { kind: 'archive', path, engine: findDatabaseInNextRelease(site, use)?.engine ?? 'files' }
   else if (intent.kind === 'restore') {
     if (isSelectedForRestore(site, intent, use.name, former))
       source = findRestoreSource(site, intent, use, { former, isShared })
@@ -108,11 +110,11 @@ function* findForeignSource(
     former === undefined ||
     !application.hosts.some(({ destination }) => toHostLabel(destination) === former.host)
   ) {
-    const snapshot = yield* offerSnapshots(site, use, { former, isShared })
+    const snapshot = yield* requireSnapshotChoice(site, use, { former, isShared })
     source = snapshot && toSnapshotSource(snapshot, use)
-  } else return yield* findMoveWithConsent(site, use, former)
+  } else return yield* findMoveSourceAndAskConsent(site, use, former)
   if (source === undefined) return undefined
-  const token = computeReplacementToken(
+  const token = computeReplacementConsentToken(
     site,
     use,
     former,
@@ -121,7 +123,7 @@ function* findForeignSource(
   const isReached = (host: string) =>
     labelsOf(members).includes(host) || site.facts.skipped?.[host] !== undefined
   const silent = former && !isReached(former.host) ? former.host : undefined
-  if (!isAccepted(site, token))
+  if (!isConsentGiven(site, token))
     yield {
       code: 'volume-replaced',
       transfer: { volume: use.name, to: use.host, source },
@@ -132,9 +134,9 @@ function* findForeignSource(
   return { source, token }
 }
 
-function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
+function isVolumeLossAccepted(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
   return ['volume-left', 'volume-lost'].some(code =>
-    isAccepted(site, buildVolumeConsent(site, code, former).token),
+    isConsentGiven(site, buildVolumeConsent(site, code, former).token),
   )
 }
 
@@ -142,7 +144,7 @@ function isAbandoned(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume
  * Finds the source for moving or upgrading a volume. A move to another host always needs consent,
  * because merely reordering `hosts` can change a service's default host.
  */
-function* findMoveWithConsent(
+function* findMoveSourceAndAskConsent(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   use: VolumeUse,
   former: KnownVolume,
@@ -150,7 +152,7 @@ function* findMoveWithConsent(
   const source = chooseMoveSource(site, use, former)
   if (source === undefined || former.host === use.host) return source && { source }
   const about = buildVolumeConsent(site, 'volume-moves', former, use.host)
-  if (!isAccepted(site, about.token))
+  if (!isConsentGiven(site, about.token))
     yield { ...about, to: use.host, services: use.users.map(({ service }) => service) }
   return { source }
 }
@@ -168,7 +170,7 @@ function* checkRestore(
     const hosts = volumes.flatMap(({ host, isCurrent }) => (isCurrent ? host : []))
     return yield { code: 'not-a-data-host', from, hosts: [...new Set(hosts)] }
   }
-  yield* checkNamedSnapshots(site, restore, next)
+  yield* checkRequestedSnapshots(site, restore, next)
   const names = [...new Set(next.map(({ name }) => name))]
   for (const volume of restore.volumes)
     if (!names.includes(volume)) return yield { code: 'volume-unknown', volume, names }
@@ -178,13 +180,13 @@ function* checkRestore(
     return (
       isSelectedForRestore(site, restore, use.name, former) &&
       !isTransferred &&
-      !isAccepted(site, former?.filledBy)
+      !isConsentGiven(site, former?.filledBy)
     )
   })
   // True if an earlier attempt already restored the data, so that all that remains is to start the
   // application.
   const isDone =
-    volumes.some(({ filledBy }) => isAccepted(site, filledBy)) ||
+    volumes.some(({ filledBy }) => isConsentGiven(site, filledBy)) ||
     (unrestored.length === 0 && volumes.some(({ host, isCurrent }) => host === from && !isCurrent))
   const { problem } = facts.offsite ?? {}
   if (transfers.length === 0 && !isDone && restore.snapshots.length === 0)
@@ -221,14 +223,14 @@ function* findSourceForImageChange(
   known: KnownVolume | undefined,
 ): RuleResults<TransferSource | undefined> {
   const { newImage, obstacle, lacksBytes = 0 } = findObservedVolume(site, use) ?? {}
-  const server = findNextDatabaseServer(site, use)?.service
+  const server = findDatabaseInNextRelease(site, use)?.service
   const service = server?.name ?? use.users.find(({ isDatabase }) => isDatabase)?.service ?? ''
   const about = { volume: use.name, on: use.host, service }
   const subject = known ?? { ...use, generation: 0 }
   // If the tag now points to a newer image, only use that image once the operator accepts it, because
   // trying it on the volume stops the application.
   const { token } = buildVolumeConsent(site, 'image-waits', subject)
-  if (newImage === 'tag' && !isAccepted(site, token))
+  if (newImage === 'tag' && !isConsentGiven(site, token))
     return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
   if (newImage === undefined) return undefined
   // Don't copy a bind mount unless it belongs to a database server, because it could be huge, such as a
@@ -237,7 +239,7 @@ function* findSourceForImageChange(
   if (obstacle === undefined && lacksBytes === 0) return { kind: 'copy' }
   const inPlace = buildVolumeConsent(site, 'no-copy-for-image', subject)
   const hasBackup = isBackedUp(use.name, site.application.backup)
-  if (!isAccepted(site, inPlace.token))
+  if (!isConsentGiven(site, inPlace.token))
     yield { ...inPlace, service, obstacle, bytes: lacksBytes, hasBackup }
   return { kind: 'in-place' }
 }
@@ -277,7 +279,7 @@ function chooseMoveSource(
     !agent?.volumes.volumes.some(({ name, ip }) => name === use.name && ip === former.ip)
   )
     return undefined
-  const { image = '' } = findNextDatabaseServer(site, use)?.service.settings ?? {}
+  const { image = '' } = findDatabaseInNextRelease(site, use)?.service.settings ?? {}
   // PostgreSQL and PostGIS image tags begin with the major version. The tags of other extensions'
   // images have it after `pg`.
   const major = Number((/:[^/]*pg(\d\d)\b/.exec(image) ?? /:(\d\d)\b[^/]*$/.exec(image))?.[1])

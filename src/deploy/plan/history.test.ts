@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import {
   restrictOriginToHost,
-  createOrigin,
+  createReleaseOrigin,
   readApplication,
   withSecrets,
 } from '../../application/index.ts'
@@ -37,7 +37,10 @@ function hostWith(
     commit: `c${number}`,
   }))
   const releases = numbers.map(number => {
-    const origin = { ...createOrigin(as, 'salt', `code${number}`), trees: { app: `app.${number}` } }
+    const origin = {
+      ...createReleaseOrigin(as, 'salt', `code${number}`),
+      trees: { app: `app.${number}` },
+    }
     const settings = wasBalancer ? { balancer: { pools: {} } } : {}
     return {
       hosts: IPS,

@@ -246,7 +246,7 @@ export class History {
    * Returns true if a host has a service's complete settings, including its secrets, from a release
    * that a trusted host confirms.
    */
-  hasSettings({ agent }: Member, name: string): boolean {
+  hostHasServiceSettings({ agent }: Member, name: string): boolean {
     const [{ origin } = { origin: undefined }] = this.releases
     const digests = this.releases.flatMap(past =>
       past.isTrusted || past.origin === origin
@@ -320,7 +320,7 @@ export class History {
    * Returns true if a commit was deployed before the running commit. This shows that the commit is
    * older even when git can't tell, as in a shallow clone.
    */
-  wasReplaced(commit: string): boolean {
+  wasDeployedBeforeRunningCommit(commit: string): boolean {
     const { running } = this
     return (
       running !== undefined &&

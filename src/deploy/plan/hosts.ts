@@ -4,7 +4,7 @@
  */
 import {
   type ApplicationSpec,
-  chooseProcessPart,
+  chooseReleasePartForProcesses,
   parseRuntimePackageName,
 } from '../../application/index.ts'
 import { groupBy } from '../../base/tools/index.ts'
@@ -121,7 +121,7 @@ export function listMissingPackages(
     services,
     sections: { balancer },
   } = application
-  const needsRuntimes = builds || chooseProcessPart(application, destination) !== 'site'
+  const needsRuntimes = builds || chooseReleasePartForProcesses(application, destination) !== 'site'
   const packages = application.packages.filter(name => needsRuntimes || !parseRuntimePackageName(name))
   const hasContainer = services.some(
     service => isContainer(service) && service.hosts.includes(destination),

@@ -11,7 +11,7 @@ import {
   intersectRanges,
   type LanguageName,
   MISE,
-  chooseNearestReleaseLine,
+  chooseNearestVersionSeries,
   parseRuntimePackageName,
 } from '../../application/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
@@ -70,7 +70,7 @@ export function* planLanguages(
     // Use the latest Go if the range allows it. A program inherits the vulnerabilities of the Go
     // version that compiled it, and every Go 1.x release can build older code.
     const isNewest = language === 'go' && satisfies('1.999.0', range)
-    const version = isNewest ? 'latest' : chooseNearestReleaseLine(language, range, unfit.found)
+    const version = isNewest ? 'latest' : chooseNearestVersionSeries(language, range, unfit.found)
     downloads = { ...downloads, [language]: version }
     if (running?.downloads?.[language] !== version)
       yield { code: 'language-downloaded', language, version, range, found: unfit.found }

@@ -14,7 +14,7 @@ import type { PastRelease } from './history.ts'
 import { listMissingPackages } from './hosts.ts'
 import { listIpsWithStatus, type Site, buildSite, willBeBalancer } from './site.ts'
 import type { Copy, RuleResults } from './steps.ts'
-import { hasTree, toTreeKey, listNeededParts, buildTarget } from './targets.ts'
+import { isTreeOnAnyMember, toTreeKey, listNeededReleaseParts, buildTarget } from './targets.ts'
 
 export function* planOtherApplications(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'trustedMembers'>,
@@ -175,8 +175,8 @@ function buildReleaseCopy(
   }))
   const origin = { ...past.origin, services, secrets: history.collectSecrets(past) }
   const application = recreateApplication(origin, site.application)
-  const hasFiles = listNeededParts(site, application).every(
-    need => !need.hosts.includes(host) || hasTree(site, origin.trees[toTreeKey(need)]),
+  const hasFiles = listNeededReleaseParts(site, application).every(
+    need => !need.hosts.includes(host) || isTreeOnAnyMember(site, origin.trees[toTreeKey(need)]),
   )
   const present = Object.keys(agent.releases[0]?.settings.services ?? {}).map(toShortName)
   const omitted = services

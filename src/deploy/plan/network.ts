@@ -16,11 +16,11 @@ import {
 import { isRunningBalancer } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, filterMembers } from './facts.ts'
 import {
-  listDroppedIps,
+  listRemovedHostIps,
   listIpsWithStatus,
   listNewHosts,
-  listPlacedHosts,
-  findReleaseIps,
+  listHostsWithRoles,
+  findHostIpsInReleases,
   type Site,
 } from './site.ts'
 import type { RuleResults } from './steps.ts'
@@ -52,7 +52,7 @@ export function* planNetwork(
   for (const host of listNewHosts(site)) {
     const isInside = ips.get(host) === IN_TUNNEL
     const ip = isInside ? findFreeTunnelIp(taken, listNetworkRoutes(site.hosts)) : ips.get(host)
-    const [recorded] = findReleaseIps(site, host.label)
+    const [recorded] = findHostIpsInReleases(site, host.label)
     ips.set(host, ip)
     if (ip !== undefined) taken.push({ ip, isInside })
     if (!isInside) yield* ip === undefined ? [] : checkAddress(site, host, ip)
@@ -108,7 +108,7 @@ function predictIp(
   site: Pick<Site, 'application' | 'trustedMembers'>,
   host: HostFacts,
 ): string | undefined {
-  const [recorded] = findReleaseIps(site, host.label)
+  const [recorded] = findHostIpsInReleases(site, host.label)
   return recorded && (ipsOf(host).includes(recorded) ? recorded : ipsOf(host).find(isPrivate))
 }
 
@@ -269,9 +269,9 @@ function createKeptPeerFilter(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): (peer: Peer) => boolean {
   const { trustedMembers, application, intent } = site
-  const dropped = listDroppedIps(site)
+  const dropped = listRemovedHostIps(site)
   const kept = [
-    ...listPlacedHosts(site).map(({ ip }) => ip),
+    ...listHostsWithRoles(site).map(({ ip }) => ip),
     ...listIpsWithStatus(site, 'alive'),
     ...listIpsWithStatus(site, 'failed').filter(ip => !dropped.includes(ip)),
     ...trustedMembers

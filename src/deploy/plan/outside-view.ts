@@ -14,7 +14,7 @@ import {
   say,
   renderAlertTexts,
   unquoteAgentMessages,
-  resolveByFields,
+  evaluateForFields,
 } from '../../base/tools/index.ts'
 import {
   type Alert,
@@ -232,9 +232,9 @@ function toAlert(condition: OutsideAlert, application: string): Alert {
   return {
     id: `${condition.code} ${subject}`,
     code: condition.code,
-    severity: resolveByFields(type.severity, fields),
+    severity: evaluateForFields(type.severity, fields),
     labels: { subject, pools: [], applications: [application] },
-    summary: resolveByFields(type.summary, fields),
+    summary: evaluateForFields(type.summary, fields),
     ...renderAlertTexts(type, fields),
   }
 }

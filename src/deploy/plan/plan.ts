@@ -1,7 +1,7 @@
 /** The planner that deploys, restores, rollbacks and removals all share. It does no I/O. */
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
-import { chooseCopies } from './diverged.ts'
+import { chooseBetweenDivergedCopies } from './diverged.ts'
 import { checkAccessRuleBypass, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
@@ -21,7 +21,7 @@ import {
 } from './sentences.ts'
 import { planSetup } from './setup.ts'
 import { type Site, buildSite } from './site.ts'
-import { checkRunningCode, checkSecrets, checkSource } from './source.ts'
+import { checkSafeToReplaceRunningCode, checkSecrets, checkSource } from './source.ts'
 import { stepText } from './step-text.ts'
 import {
   runsAfterSwitch,
@@ -113,7 +113,7 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   const volumes =
     intent.kind === 'remove'
       ? observedSite.volumes
-      : yield* chooseCopies(observedSite, facts.lastWrites)
+      : yield* chooseBetweenDivergedCopies(observedSite, facts.lastWrites)
   if (volumes === undefined) return undefined
   const site = { ...observedSite, volumes }
   if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
@@ -124,7 +124,7 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
 }
 
 function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal | undefined> {
-  yield* checkRunningCode(observedSite, intent)
+  yield* checkSafeToReplaceRunningCode(observedSite, intent)
   if (intent.unset.length > 0) return undefined
   const site = { ...observedSite, application: yield* planLanguages(observedSite, intent) }
   yield* checkSecrets(site)

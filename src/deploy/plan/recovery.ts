@@ -9,7 +9,7 @@ import { findActiveDeploy } from './switch.ts'
  * Returns the deploy that this command stopped. Returns undefined if there is none, or if restarting it
  * could lose or hide data.
  */
-export function findStoppedRelease({ done, unfinished }: Journal): Deploy | undefined {
+export function findDeployToRestart({ done, unfinished }: Journal): Deploy | undefined {
   // A `swap` step replaces the contents of volumes. If it didn't finish, some hosts may have the new
   // contents and others the old. Only repeating the command can resolve that.
   if (unfinished.some(({ kind }) => kind === 'swap')) return undefined
@@ -27,7 +27,7 @@ export function findStoppedRelease({ done, unfinished }: Journal): Deploy | unde
  *   deploy has happened since
  */
 export function planRecovery(intent: Intent, facts: Facts, journal: Journal): Intent | undefined {
-  const stopped = findStoppedRelease(journal)
+  const stopped = findDeployToRestart(journal)
   const active = findActiveDeploy(filterMembers(facts.hosts))
   if (stopped === undefined || !isStopByThisCommand(facts, active)) return undefined
   const skipped = [...intent.skipped, ...facts.failures.map(({ host }) => host)]

@@ -3,21 +3,21 @@ import { isDeepStrictEqual } from 'node:util'
 import { recreateApplication, hasAddress } from '../../application/index.ts'
 import { listPublicDomains } from '../../balancer/haproxy/index.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
-import { isServerMount } from '../../host/volumes/index.ts'
+import { isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { PROCESSES, listAffectedDatabases, withDatabases } from '../../replicas/applications/index.ts'
 import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { planBackups } from './backups.ts'
 import { isRunningBalancer, listOtherBalancers } from './balancers.ts'
 import { listReleaseChanges } from './changes.ts'
-import { isAccepted, computeConsentToken } from './consent.ts'
+import { isConsentGiven, computeConsentToken } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import { listSiteDomains } from './roles.ts'
-import { listDroppedIps, listPlacedHosts, type Site } from './site.ts'
+import { listRemovedHostIps, listHostsWithRoles, type Site } from './site.ts'
 import { listSnapshotsToPin } from './snapshots.ts'
 import type { SiteAccess, RuleResults, Goal, Switch } from './steps.ts'
-import { checkTransfersUnchanged, planStop } from './stop.ts'
-import { findActiveDeploy, planSwitch } from './switch.ts'
-import { listRequestableDomains, type Target } from './targets.ts'
+import { checkTransfersUnchanged, planStopAndVolumeSwap } from './stop.ts'
+import { findActiveDeploy, planReleaseSwitch } from './switch.ts'
+import { listNonWildcardDomains, type Target } from './targets.ts'
 import { findLeftoverVolumes, replacesContents, findTransfer } from './volume-rules.ts'
 import { checkWrittenFiles } from './files-outside-volumes.ts'
 
@@ -37,7 +37,7 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
   for (const host of lacking) {
     const changes = listReleaseChanges(
       host.agent.running,
-      computeRunningRelease(target, host, keepsDatabases),
+      computeReleaseToRun(target, host, keepsDatabases),
     )
     for (const { name, how } of changes) if (how === 'removed') removed.add(name)
     if (host.agent.stored.includes(target.id)) continue
@@ -52,7 +52,7 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
       input: {
         id: target.id,
         ...target.partOf(host),
-        ...buildDataInput(site, target, host),
+        ...buildVolumeInput(site, target, host),
         keepsDatabases,
         salt,
         isClean,
@@ -63,12 +63,12 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
   if (services.length > 0 && !target.onlyLoads) yield { code: 'services-removed', services }
   if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
   if (input !== undefined) {
-    if (isClean || site.transfers.length > 0) yield* planStop(site, target, isClean)
+    if (isClean || site.transfers.length > 0) yield* planStopAndVolumeSwap(site, target, isClean)
     if (!target.onlyLoads)
       yield { kind: 'switch', hosts, input: { ...input, skipsPreDeploy: intent.kind === 'restore' } }
     if (intent.kind !== 'remove') yield { code: 'release-works' }
   }
-  yield* planKeptCopies(site)
+  yield* planSnapshotsOfDivergedCopies(site)
   const access = buildSiteAccess(site, target, awaitsDns)
   return { id: target.id, commit: target.commit, former: findActiveDeploy(members), access }
 }
@@ -79,12 +79,14 @@ function buildSwitchInput(
   keepsDatabases: boolean,
 ): Switch | undefined {
   const { id: release, commit, subject } = target
-  return planSwitch(members, { release, commit, subject, user: intent.user, keepsDatabases }, host =>
-    computeRunningRelease(target, host, keepsDatabases),
+  return planReleaseSwitch(
+    members,
+    { release, commit, subject, user: intent.user, keepsDatabases },
+    host => computeReleaseToRun(target, host, keepsDatabases),
   )
 }
 
-function computeRunningRelease(
+function computeReleaseToRun(
   { partOf, origin }: Target,
   host: Member,
   keepsDatabases: boolean,
@@ -119,7 +121,7 @@ function listRemovedServices(
  * snapshot. That isn't needed if a transfer replaces the copy, because the `swap` step already saves
  * it.
  */
-function* planKeptCopies(site: Pick<Site, 'volumes' | 'transfers'>): RuleResults {
+function* planSnapshotsOfDivergedCopies(site: Pick<Site, 'volumes' | 'transfers'>): RuleResults {
   for (const { name: volume, host, generation, hasDiverged, isCurrent } of site.volumes)
     if (hasDiverged && !isCurrent && !findTransfer(site, { name: volume, host, users: [] }))
       yield { kind: 'keep-copy', host, volume, generation }
@@ -141,7 +143,8 @@ function* checkDatabaseRestarts(
   const touched = lacking.flatMap(host => {
     const { running, application } = host.agent
     if (running === undefined || application.isFenced) return []
-    const isServer = (name: string) => running.settings.services[name]?.mounts?.some(isServerMount)
+    const isServer = (name: string) =>
+      running.settings.services[name]?.mounts?.some(isDatabaseServerMount)
     return listAffectedDatabases(running, target.partOf(host).release).filter(isServer)
   })
   const services = [...new Set(touched.map(toShortName))].sort()
@@ -150,7 +153,7 @@ function* checkDatabaseRestarts(
   )
   const token = computeConsentToken(site, 'database-restarts', services, images)
   const stopsAll = site.transfers.length > 0
-  if (services.length > 0 && !isAccepted(site, token))
+  if (services.length > 0 && !isConsentGiven(site, token))
     yield { code: 'database-restarts', services, stopsAll, token }
 }
 
@@ -159,7 +162,7 @@ function* checkDatabaseRestarts(
  * `acceptsLoss` without a further check, because `planVolumes` refuses the plan unless the operator
  * accepted the loss or the volume is getting new contents.
  */
-function buildDataInput(
+function buildVolumeInput(
   site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,
   { volumes }: Target,
   member: Member,
@@ -185,7 +188,7 @@ function* checkAbsentHosts(
   { id, origin, volumes }: Target,
 ): RuleResults {
   const { hosts, members, intent } = site
-  const placed = listPlacedHosts(site)
+  const placed = listHostsWithRoles(site)
   for (const service of origin
     ? recreateApplication(origin, site.application).services.filter(hasAddress)
     : [])
@@ -208,7 +211,7 @@ function* checkAbsentHosts(
   }
   for (const { name: volume, host: on } of volumes)
     if (intent.skipped.includes(on)) yield { code: 'data-host-skipped', volume, on }
-  const ips = listDroppedIps(site)
+  const ips = listRemovedHostIps(site)
   if (ips.length > 0) yield { code: 'hosts-dropped', ips }
 }
 
@@ -249,8 +252,8 @@ function buildSiteAccess(
   const [first] = balancers
   if (first === undefined) return undefined
   const { ip, releases, httpPort = 80, httpsPort = 443 } = first.agent
-  const domains = listRequestableDomains(target.partOf(first).release)
-  const areDomainsNew = !isDeepStrictEqual(domains, listRequestableDomains(releases[0]))
+  const domains = listNonWildcardDomains(target.partOf(first).release)
+  const areDomainsNew = !isDeepStrictEqual(domains, listNonWildcardDomains(releases[0]))
   return {
     balancers: balancers.map(({ label: host, publicIps: ips }) => ({ host, ips })),
     ip,

@@ -8,7 +8,7 @@ import {
   saltedHash,
   withCurrentVolumes,
 } from '../../application/index.ts'
-import { isServerMount } from '../../host/volumes/index.ts'
+import { isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { isDatabase, listVolumeUses, listWritableMounts } from '../../replicas/applications/index.ts'
 import type { Origin } from '../../replicas/applications/schema.ts'
 import { labelsOf, type Restore } from './facts.ts'
@@ -125,7 +125,7 @@ function* chooseReplacementHosts(
       users.some(user => user.service === name),
     )
     const candidates = members.filter(member =>
-      services.every(({ name }) => history.hasSettings(member, name)),
+      services.every(({ name }) => history.hostHasServiceSettings(member, name)),
     )
     const standby =
       candidates.find(({ label }) => label === chooseBackupHost(application, host)) ?? candidates[0]
@@ -151,7 +151,8 @@ function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Ori
     const [image] = transfers.flatMap(({ volume, source }) =>
       source.kind === 'snapshot' && volumes.includes(volume) ? (source.image ?? []) : [],
     )
-    if (image === undefined || !listWritableMounts(service.written).some(isServerMount)) return service
+    if (image === undefined || !listWritableMounts(service.written).some(isDatabaseServerMount))
+      return service
     const written = { ...service.written, settings: { ...service.written.settings, image } }
     return { ...service, written, digest: saltedHash(origin.salt, written) }
   })

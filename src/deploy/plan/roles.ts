@@ -3,9 +3,9 @@ import type { ApplicationSpec } from '../../application/index.ts'
 import { listPublicDomains } from '../../balancer/haproxy/index.ts'
 import { DEFAULTS } from '../../init/index.ts'
 import { findFormerBalancers, isRunningBalancer, listOtherBalancers } from './balancers.ts'
-import { isAccepted, computeConsentToken } from './consent.ts'
+import { isConsentGiven, computeConsentToken } from './consent.ts'
 import type { HostFacts, Member } from './facts.ts'
-import { listActiveReleaseIps, listPlacedHosts, type Site } from './site.ts'
+import { listHostIpsInActiveRelease, listHostsWithRoles, type Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
 
 export function* checkRoles(
@@ -16,10 +16,10 @@ export function* checkRoles(
 ): RuleResults {
   const { hosts, trustedMembers } = site
   yield* checkDefaultBalancers(site)
-  yield* checkPorts(site)
+  yield* checkBalancerPortIsFree(site)
   // Report a live load balancer that has this application's routes but isn't part of this deploy. It
   // would keep serving the old routes, for example without a newly added password.
-  const known = [...listPlacedHosts(site).map(({ ip }) => ip), ...listActiveReleaseIps(site)]
+  const known = [...listHostsWithRoles(site).map(({ ip }) => ip), ...listHostIpsInActiveRelease(site)]
   for (const { name, status, ip } of listOtherBalancers(hosts))
     if (
       status === 'alive' &&
@@ -41,13 +41,13 @@ function* checkDefaultBalancers(
   const from = findFormerBalancers(history, members, application) ?? running
   if (application.balancers !== undefined || from.every(host => to.includes(host))) return
   const token = computeConsentToken(site, 'balancers-change', to)
-  if (!isAccepted(site, token)) yield { code: 'balancers-change', from, to, token }
+  if (!isConsentGiven(site, token)) yield { code: 'balancers-change', from, to, token }
 }
 
 /**
  * Refuses to make a host a load balancer while another program is listening on the port that it needs.
  */
-function* checkPorts({
+function* checkBalancerPortIsFree({
   application,
   hosts,
   named,

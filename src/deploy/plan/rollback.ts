@@ -13,10 +13,10 @@ import { listMissingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
 import {
-  hasTree,
+  isTreeOnAnyMember,
   toTreeKey,
   type NeededPart,
-  listNeededParts,
+  listNeededReleaseParts,
   type Target,
   buildTarget,
 } from './targets.ts'
@@ -62,8 +62,8 @@ export function* planRollback(site: Site, wanted: string | undefined): RuleResul
 }
 
 /**
- * Returns the trees that the current hosts need to run an earlier
- * release. Yields a finding for each tree that no host has.
+ * Returns the trees that the current hosts need to run an earlier release. Yields a finding for each
+ * tree that no host has.
  */
 export function* findRollbackTrees(
   site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
@@ -72,9 +72,9 @@ export function* findRollbackTrees(
   application: ApplicationSpec,
 ): RuleResults<Origin['trees']> {
   const trees = { ...origin.trees }
-  for (const need of listNeededParts(site, application)) {
+  for (const need of listNeededReleaseParts(site, application)) {
     const tree = (trees[toTreeKey(need)] ??= findPreviouslyUsedTree(need, past.name) ?? '')
-    if (!hasTree(site, tree))
+    if (!isTreeOnAnyMember(site, tree))
       yield { code: 'release-lacks-files', ...toReleaseRef(past), hosts: labelsOf(need.hosts) }
   }
   return trees

@@ -7,7 +7,7 @@ import {
   type ApplicationSpec,
   BALANCER_SECTIONS,
   toHostLabel,
-  chooseSecretsPart,
+  chooseReleasePartForSecrets,
 } from '../../application/index.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
 import { isDatabase, listVolumeUses } from '../../replicas/applications/index.ts'
@@ -48,8 +48,8 @@ export function mayReceiveSecret(
     )
   if (kind !== 'deploy') return secret.startsWith('the service ')
   if (secret === 'the build') return listBuildHosts(application, skipped).includes(host)
-  if (secret === 'backup.repository') return listOffsiteHosts(application).includes(host)
-  return withStandbys(application).services.some(
+  if (secret === 'backup.repository') return listHostsWithOffsiteCredentials(application).includes(host)
+  return withBackupHosts(application).services.some(
     ({ name, hosts }) => secret === `the service ${name}` && hosts.map(toHostLabel).includes(host),
   )
 }
@@ -72,7 +72,7 @@ export function findSecrets(...[name, request]: Request): Secret[] {
     case 'beginTree': {
       const [part = ''] = request.tree.split('.')
       if (part.startsWith('settings-')) return [`the service ${part.slice('settings-'.length)}`]
-      return ifAny('the load balancers', part === chooseSecretsPart('balancer'))
+      return ifAny('the load balancers', part === chooseReleasePartForSecrets('balancer'))
     }
     default:
       return []
@@ -113,7 +113,7 @@ export function listDataHosts({ services, backup }: ApplicationSpec): string[] {
  * Returns the hosts that receive the credentials of `backup.repository`: first the hosts with data, and
  * then their backup hosts.
  */
-export function listOffsiteHosts(application: ApplicationSpec): string[] {
+export function listHostsWithOffsiteCredentials(application: ApplicationSpec): string[] {
   const dataHosts = listDataHosts(application)
   return [
     ...new Set([...dataHosts, ...dataHosts.flatMap(host => chooseBackupHost(application, host) ?? [])]),
@@ -125,7 +125,7 @@ export function listOffsiteHosts(application: ApplicationSpec): string[] {
  * service's settings, secrets and files. For a service that runs on a single host with data, this adds
  * that host's backup host, so that the backup host can take over the service in a restore.
  */
-export function withStandbys(application: ApplicationSpec): ApplicationSpec {
+export function withBackupHosts(application: ApplicationSpec): ApplicationSpec {
   const dataHosts = listDataHosts(application)
   const services = application.services.map(service => {
     const [only = '', ...others] = service.hosts.map(toHostLabel)
@@ -146,7 +146,7 @@ export function withStandbys(application: ApplicationSpec): ApplicationSpec {
  */
 export function listBuildHosts(application: ApplicationSpec, skipped: readonly string[]): string[] {
   const runsOn = (host: string) => (service: Service) => service.hosts.map(toHostLabel).includes(host)
-  const built = withStandbys(application).services.filter(({ build }) => typeof build === 'string')
+  const built = withBackupHosts(application).services.filter(({ build }) => typeof build === 'string')
   const hosts = application.hosts
     .map(({ destination }) => toHostLabel(destination))
     .filter(host => !skipped.includes(host))

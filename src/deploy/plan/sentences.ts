@@ -70,8 +70,8 @@ const REFUSALS = {
     'the agent is not running. On that host, check journalctl -u muster, and then run: systemctl start muster',
   'language-unfit': (unfit: On<Contradiction & { found: string }>, { manual }) =>
     unfit.language === 'php'
-      ? `${contradictionText(unfit)} (${manual}/frameworks/dockerfile.md). Once you have a Dockerfile, delete muster.yaml, and run: muster deploy --from dockerfile`
-      : contradictionText(unfit),
+      ? `${versionConflictText(unfit)} (${manual}/frameworks/dockerfile.md). Once you have a Dockerfile, delete muster.yaml, and run: muster deploy --from dockerfile`
+      : versionConflictText(unfit),
   'no-effect': ({ on, step }: { on: string; step: string }) =>
     `this step had no effect${on && ` on ${on}`}: ${step}`,
 
@@ -125,10 +125,10 @@ const REFUSALS = {
   'path-is-link': ({ setting, path }: NamedFile) =>
     `${setting}: ${path} is a symbolic link, which a deploy does not follow. Use the path of its target, or replace the link with the file itself`,
   'runtime-invalid': ({ name, ranges }: { name: string; ranges: readonly VersionRequirement[] }) =>
-    `${rangesText(ranges)} is not a valid version of ${name}`,
-  'runtime-unfit': (unfit: Contradiction & { written: string }) => contradictionText(unfit),
+    `${versionRangesText(ranges)} is not a valid version of ${name}`,
+  'runtime-unfit': (unfit: Contradiction & { written: string }) => versionConflictText(unfit),
   'runtime-missing': ({ name, ranges }: { name: string; ranges: readonly VersionRequirement[] }) =>
-    `npm's registry has no version of ${name} for ${rangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
+    `npm's registry has no version of ${name} for ${versionRangesText(ranges)}. Allow a wider range of versions, or use a Dockerfile`,
   'lfs-pointers': ({ paths }: { paths: Names }) =>
     `the commit has only a Git LFS pointer for ${joinNamesTruncated(paths)}. To send the content, install Git LFS, and run: git lfs install && git lfs pull\nTo leave a file out, mark it as export-ignore in .gitattributes`,
   'hook-not-executable': ({ setting, path }: NamedFile) =>
@@ -226,9 +226,9 @@ const NOTES = {
   }: Record<'language' | 'version' | 'range' | 'found', string>) =>
     `${language} ${version} comes from mise, because "${range}" is required but the system has ${found || 'none'}`,
   'language-differs': (other: On<Contradiction & { found: string }>) =>
-    `note: ${contradictionText(other)}`,
+    `note: ${versionConflictText(other)}`,
   'runtime-differs': (other: Contradiction & { written: string }) =>
-    `note: ${contradictionText(other)}`,
+    `note: ${versionConflictText(other)}`,
   'whole-folder-served': ({ service, isPhp }: { service: string; isPhp: boolean }) =>
     `note: ${service} serves its whole directory. Anyone can ${isPhp ? 'run every PHP file outside vendor/, and ' : ''}download all HTML, CSS, JavaScript, images, fonts and media, and every ${isPhp ? '' : '.json, .xml, .csv, .md, '}.txt, .pdf and .zip. To choose the files yourself, move them into a directory, and name it in "${isPhp ? 'php' : 'static'}"`,
   'data-not-served': ({ service, paths }: { service: string; paths: Names }) =>
@@ -371,7 +371,7 @@ function joinNamesTruncated(names: Names): string {
   return joinNames(count > shown.length ? [...shown, `${count - shown.length} more`] : shown)
 }
 
-function rangesText(ranges: readonly VersionRequirement[]): string {
+function versionRangesText(ranges: readonly VersionRequirement[]): string {
   return joinNames([...new Set(ranges.map(({ from, range }) => `"${range}" in ${from}`))])
 }
 
@@ -381,7 +381,7 @@ function rangesText(ranges: readonly VersionRequirement[]): string {
  */
 type Contradiction = Declaration & { wanted: string; found?: string; written?: string }
 
-function contradictionText({ from, language, range, wanted, found, written }: Contradiction): string {
+function versionConflictText({ from, language, range, wanted, found, written }: Contradiction): string {
   const actual = written === undefined ? `this system has ${found}` : `"runtimes" has ${written}`
   const advice =
     language === 'php'

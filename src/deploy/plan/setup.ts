@@ -7,17 +7,17 @@ import { formatAddress } from '../../base/tools/index.ts'
 import { GOSSIP_PORT } from '../../init/index.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { listMissingBackupPackages } from './backups.ts'
-import { chooseSiteBuilder } from './builds.ts'
+import { chooseStaticSiteBuilder } from './builds.ts'
 import { listOtherBalancers } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
 import { listMissingPackages, needsMusterInstall, planInstall } from './hosts.ts'
 import { planNetwork } from './network.ts'
 import { resolveListenAddress } from './roles.ts'
 import {
-  listDroppedIps,
+  listRemovedHostIps,
   listIpsWithStatus,
   listNewHosts,
-  findReleaseIps,
+  findHostIpsInReleases,
   type Site,
   willBeBalancer,
 } from './site.ts'
@@ -44,7 +44,7 @@ export function* planSetup(site: Site): RuleResults<Member[]> {
           host,
           willBeBalancer(site, host),
           application,
-          host === chooseSiteBuilder(site, hosts),
+          host === chooseStaticSiteBuilder(site, hosts),
         ),
         ...listMissingBackupPackages(host, application),
       ],
@@ -52,7 +52,7 @@ export function* planSetup(site: Site): RuleResults<Member[]> {
     )
   const ips = yield* planNetwork(site)
   yield* planJoinLists(site)
-  const balancerKey = yield* planPromotions(site)
+  const balancerKey = yield* planBalancerPromotions(site)
   const names = yield* planJoins(site, ips, balancerKey)
   const publicHosts = hosts.filter(host => [ips.get(host) ?? ipsOf(host)].flat().every(isPublic))
   if (hosts.length > 1 && publicHosts.length > 0 && (names.size > 0 || !site.history.running))
@@ -103,7 +103,7 @@ export function predictJoinedAgent(application: string, node: string, ip = '0.0.
 function* planJoinLists(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): RuleResults {
-  const lost = listDroppedIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip))
+  const lost = listRemovedHostIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip))
   for (const { label: host, agent } of site.members)
     if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
       yield { kind: 'renew-join', host, input: { join: buildJoinList(site, host) } }
@@ -114,7 +114,7 @@ function* planJoinLists(
  * balancer key.
  * @returns the balancer key, or undefined if no existing key is needed or available
  */
-function* planPromotions(
+function* planBalancerPromotions(
   site: Pick<Site, 'facts' | 'application' | 'hosts' | 'members' | 'named'>,
 ): RuleResults<string | undefined> {
   const { members, facts, application } = site
@@ -215,7 +215,7 @@ function chooseNodeName(
 ): string {
   const known = site.trustedMembers.flatMap(({ agent }) => agent.members)
   const running = [...assignedNames, ...site.members.map(({ agent }) => agent.node)]
-  const ips = [bind, ...ipsOf(host), ...findReleaseIps(site, host.label)]
+  const ips = [bind, ...ipsOf(host), ...findHostIpsInReleases(site, host.label)]
   const former = known.find(
     ({ name, ip, status }) =>
       ips.includes(ip) && !running.includes(name) && (status !== 'alive' || ip === bind),

@@ -76,7 +76,7 @@ export function listNewHosts({ hosts }: Pick<Site, 'hosts'>): HostFacts[] {
  * Returns a host's IP addresses, as recorded in the application's active release. If that release has
  * none for the host, returns the addresses that other applications have recorded for it.
  */
-export function findReleaseIps(
+export function findHostIpsInReleases(
   { trustedMembers, application }: Pick<Site, 'application' | 'trustedMembers'>,
   label: string,
 ): string[] {
@@ -94,14 +94,14 @@ export function findReleaseIps(
  * Returns every host in `muster.yaml` with its address and role. A skipped host keeps its recorded
  * address, so that the pools still accept it when it comes back.
  */
-export function listPlacedHosts(
+export function listHostsWithRoles(
   site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
 ): PlacedHost[] {
   const { application, members, named } = site
   return application.hosts.map(({ destination }) => {
     const { agent, publicIps = [] } = members.find(member => member.destination === destination) ?? {}
     const {
-      ip = findReleaseIps(site, toHostLabel(destination))[0],
+      ip = findHostIpsInReleases(site, toHostLabel(destination))[0],
       stateDir = '',
       isBalancer = false,
     } = agent ?? {}
@@ -117,7 +117,7 @@ export function listPlacedHosts(
 }
 
 /** Returns the IP addresses of the active release's hosts. */
-export function listActiveReleaseIps({ trustedMembers }: Pick<Site, 'trustedMembers'>): string[] {
+export function listHostIpsInActiveRelease({ trustedMembers }: Pick<Site, 'trustedMembers'>): string[] {
   return [
     ...new Set(trustedMembers.flatMap(({ agent }) => Object.values(agent.releases[0]?.hosts ?? {}))),
   ]
@@ -127,13 +127,13 @@ export function listActiveReleaseIps({ trustedMembers }: Pick<Site, 'trustedMemb
  * Returns the IP addresses of the hosts that are in the active release but no longer in `muster.yaml`.
  * The list is empty if any host is skipped.
  */
-export function listDroppedIps(
+export function listRemovedHostIps(
   site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
 ): string[] {
-  const inFile = [...listPlacedHosts(site).map(({ ip }) => ip), ...site.hosts.flatMap(ipsOf)]
+  const inFile = [...listHostsWithRoles(site).map(({ ip }) => ip), ...site.hosts.flatMap(ipsOf)]
   return site.intent.skipped.length > 0
     ? []
-    : listActiveReleaseIps(site).filter(ip => !inFile.includes(ip))
+    : listHostIpsInActiveRelease(site).filter(ip => !inFile.includes(ip))
 }
 
 export function listIpsWithStatus(

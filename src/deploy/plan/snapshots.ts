@@ -3,16 +3,16 @@ import { isSameVolume, type VolumeUse } from '../../replicas/applications/index.
 import {
   byNewest,
   originalIdOf,
-  mergeCopies,
+  mergeSnapshotCopies,
   findLatestBackup,
   type ListedSnapshot,
   SKEW_MS_MAX,
 } from '../../replicas/backups/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { buildVolumeConsent, isAccepted } from './consent.ts'
+import { buildVolumeConsent, isConsentGiven } from './consent.ts'
 import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { listOffsiteHosts } from './secrets.ts'
+import { listHostsWithOffsiteCredentials } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
 
@@ -47,7 +47,7 @@ export function listRequestedSnapshots(
  * snapshots for the same volume.
  * @param next the volumes of the next release
  */
-export function* checkNamedSnapshots(
+export function* checkRequestedSnapshots(
   site: Pick<Site, 'facts' | 'members'>,
   restore: Restore,
   next: readonly VolumeUse[],
@@ -77,7 +77,7 @@ export function* checkNamedSnapshots(
  * Returns the token that the operator passes to `--accept` to allow replacing a volume's contents.
  * @param source the snapshot's ID if the new contents come from a snapshot, otherwise the source's kind
  */
-export function computeReplacementToken(
+export function computeReplacementConsentToken(
   site: Pick<Site, 'intent' | 'history'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
@@ -96,7 +96,7 @@ export function computeReplacementToken(
  * of. Muster never chooses by itself, because anyone who can write to the bucket could plant a
  * snapshot, and no record is left to distinguish it from the real ones.
  */
-export function* offerSnapshots(
+export function* requireSnapshotChoice(
   site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
   use: VolumeUse,
   place: VolumePlacement,
@@ -106,9 +106,9 @@ export function* offerSnapshots(
   const all = listVolumeSnapshots(site, use, place).all.filter(({ reason }) => reason === undefined)
   const choices = all.map(snapshot => ({
     snapshot,
-    token: computeReplacementToken(site, use, former, snapshot.id),
+    token: computeReplacementConsentToken(site, use, former, snapshot.id),
   }))
-  const chosen = choices.find(({ token }) => isAccepted(site, token))
+  const chosen = choices.find(({ token }) => isConsentGiven(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
   // Choose the `--accept` token with which the operator can continue without a snapshot. If a host has
   // a record of the volume, reuse the token of the `volume-left` refusal. Otherwise all hosts are new,
@@ -117,7 +117,7 @@ export function* offerSnapshots(
   const { token } = former
     ? buildVolumeConsent(site, 'volume-left', former)
     : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
-  if (!isAccepted(site, token))
+  if (!isConsentGiven(site, token))
     yield {
       code: 'volume-has-backup',
       volume: use.name,
@@ -145,7 +145,7 @@ export function chooseSnapshot(
   // were asked.
   const named =
     all.find(({ id }) => ids.includes(id)) ??
-    all.find(({ id }) => isAccepted(site, computeReplacementToken(site, use, former, id)))
+    all.find(({ id }) => isConsentGiven(site, computeReplacementConsentToken(site, use, former, id)))
   if (named !== undefined) return named
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
   const generationMax = Math.max(...known.map(({ generation }) => generation))
@@ -154,7 +154,7 @@ export function chooseSnapshot(
       ({ generation, reason }) => generation <= generationMax && reason !== 'replaced',
     )
   const candidates = filterEligible(trusted)
-  return findLatestBefore(
+  return findLatestSnapshotBefore(
     site,
     candidates.length > 0 ? candidates : filterEligible(all),
     restore.timeMs,
@@ -206,7 +206,7 @@ function listVolumeSnapshots(
   use: VolumeUse,
   { former, isShared }: VolumePlacement,
 ) {
-  const entitled = [use.host, former?.host, ...listOffsiteHosts(site.intent.application)]
+  const entitled = [use.host, former?.host, ...listHostsWithOffsiteCredentials(site.intent.application)]
   const listOn = (members: readonly Member[]) =>
     listAllSnapshots(site, members, use.host).filter(
       ({ volume, ip }) => volume === use.name && (!isShared || ip === former?.ip),
@@ -241,7 +241,7 @@ function listAllSnapshots(
   const places = members
     .toSorted((a, b) => rankOf(b) - rankOf(a))
     .map(({ label: host, agent }) => ({ host, isOffsite: false, snapshots: agent.backups.snapshots }))
-  return mergeCopies([
+  return mergeSnapshotCopies([
     ...places,
     { host: preferred, isOffsite: true, snapshots: facts.offsite?.snapshots ?? [] },
   ])
@@ -271,7 +271,7 @@ function withoutSuspectSnapshots(
  * checked against the order in which the snapshots were taken: a snapshot is skipped if an earlier
  * snapshot of the same generation is dated after `timeMs`.
  */
-function findLatestBefore(
+function findLatestSnapshotBefore(
   site: Pick<Site, 'members'>,
   all: readonly ListedSnapshot[],
   timeMs: number | undefined,

@@ -1,7 +1,7 @@
 /** The rules about the code and secrets that a deploy sends. */
 import { posix } from 'node:path'
 import { groupBy, hostOf } from '../../base/tools/index.ts'
-import { flattenSettings, listSettingPrograms } from '../../config/index.ts'
+import { flattenSettings, listProgramsInSettings } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
 import {
   type DeclaredService,
@@ -13,7 +13,7 @@ import type { DeployIntent, Member } from './facts.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
-import { listRequestableDomains } from './targets.ts'
+import { listNonWildcardDomains } from './targets.ts'
 
 /**
  * Checks the source files, hooks and environment variables. These checks work even if no host is
@@ -33,7 +33,7 @@ export function* checkSource(
     if (setting === 'balancer.failover.hook' && !readsAction)
       yield { code: 'hook-ignores-action', setting, path }
   }
-  for (const { setting, program } of listSettingPrograms(application.sections, FileSchema)) {
+  for (const { setting, program } of listProgramsInSettings(application.sections, FileSchema)) {
     // Look for a file in the repository that the user may have meant by this program name. A file in a
     // subdirectory only matches if the name has an extension, so that `node` isn't assumed to mean the
     // repository's `bin/node`.
@@ -48,7 +48,7 @@ export function* checkSource(
       code: 'variable-unset',
       variable,
       setting: setting.join('.'),
-      running: locateRunningValue(members, setting),
+      running: locateSettingInRunningRelease(members, setting),
     }
   }
 }
@@ -57,7 +57,7 @@ export function* checkSource(
  * Tells where the user can find a setting's value in the running release: either in a file on a host,
  * or in a service's environment variable. Returns undefined if the value isn't available.
  */
-function locateRunningValue(members: readonly Member[], setting: readonly string[]) {
+function locateSettingInRunningRelease(members: readonly Member[], setting: readonly string[]) {
   const [section, service = '', key, name = ''] = setting
   const { label: host = '', agent } = members.find(isRunningBalancer) ?? members[0] ?? {}
   const origin = agent?.releases[0]?.origin
@@ -76,7 +76,7 @@ function locateRunningValue(members: readonly Member[], setting: readonly string
  * Refuses a deploy that would replace another repository's application, undo a teammate's commit, or
  * undo a rollback.
  */
-export function* checkRunningCode(
+export function* checkSafeToReplaceRunningCode(
   { members, application, facts, history }: Pick<Site, 'facts' | 'application' | 'members' | 'history'>,
   intent: DeployIntent,
 ): RuleResults {
@@ -89,7 +89,7 @@ export function* checkRunningCode(
   const { runningCommit } = facts
   if (commit === undefined || runningCommit === 'included') return
   const [domain, ...others] = members
-    .flatMap(({ agent }) => listRequestableDomains(agent.releases[0]))
+    .flatMap(({ agent }) => listNonWildcardDomains(agent.releases[0]))
     .map(hostOf)
   const ours = application.services.flatMap(({ domains = [] }) => domains).map(hostOf)
   const isKnown = runningCommit === 'newer' || runningCommit === 'diverged'
@@ -101,7 +101,7 @@ export function* checkRunningCode(
   else if (runningCommit === 'diverged') yield { code: 'commit-diverged', commit, user }
   else if (
     !intent.isForced &&
-    (runningCommit !== 'cut-off' || history.wasReplaced(intent.source.commit))
+    (runningCommit !== 'cut-off' || history.wasDeployedBeforeRunningCommit(intent.source.commit))
   )
     yield { code: 'commit-missing', commit, user }
 }

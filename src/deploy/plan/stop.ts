@@ -12,12 +12,12 @@ import { type Facts, labelsOf, type Member } from './facts.ts'
 import { guessStateDir } from './setup.ts'
 import type { Site } from './site.ts'
 import type { RuleResults, Stop, Transfer } from './steps.ts'
-import { findActiveDeploy, planSwitch } from './switch.ts'
+import { findActiveDeploy, planReleaseSwitch } from './switch.ts'
 import type { Target } from './targets.ts'
-import { findNextDatabaseServer } from './find-transfers.ts'
+import { findDatabaseInNextRelease } from './find-transfers.ts'
 import { replacesContents, findTransfer } from './volume-rules.ts'
 
-export function* planStop(
+export function* planStopAndVolumeSwap(
   site: Pick<
     Site,
     'intent' | 'facts' | 'application' | 'members' | 'trustedMembers' | 'volumes' | 'transfers'
@@ -31,12 +31,12 @@ export function* planStop(
     isStopByThisCommand(facts, agent.application.complete[0]),
   )
   const fences = findHostsToFence(site)
-  const early = transfers.filter(transfer => !needsStop(transfer, fences))
+  const early = transfers.filter(transfer => !needsApplicationStopped(transfer, fences))
   const late = transfers.filter(transfer => !early.includes(transfer))
   const release = next.id
 
   const earlyId = computeStagingId(transfers, 'early')
-  if (!isStaged(members, transfers, earlyId)) {
+  if (!areTransfersStaged(members, transfers, earlyId)) {
     const input = { id: earlyId, early, release, stateDir: guessStateDir(site) }
     yield { kind: 'stage', transfers, fences, input }
   }
@@ -60,7 +60,7 @@ export function* planStop(
   // application has written since.
   const stop = (isStopped && active?.number) || 0
   const lateId = computeStagingId(late, stop)
-  if (!isStaged(members, late, lateId))
+  if (!areTransfersStaged(members, late, lateId))
     yield { kind: 'stage-stopped', transfers: late, input: { id: lateId, release } }
   const swap = buildStopSwitch(site, listVolumesAfterSwap(site, next), false)
   const databases = transfers.some(each => needsNextImage(site, next, each)) ? release : undefined
@@ -90,10 +90,14 @@ export function* checkTransfersUnchanged({
  * volumes. Both leave the application stopped.
  */
 export function isStopByThisCommand(facts: Pick<Facts, 'fresh'>, deploy: Deploy | undefined): boolean {
-  return deploy?.release.startsWith(computeStopId(facts, undefined)) === true
+  return deploy?.release.startsWith(computeStopReleaseId(facts, undefined)) === true
 }
 
-function isStaged(members: readonly Member[], transfers: readonly Transfer[], id: string): boolean {
+function areTransfersStaged(
+  members: readonly Member[],
+  transfers: readonly Transfer[],
+  id: string,
+): boolean {
   return transfers.every(({ to }) =>
     members.some(({ label, agent }) => label === to && agent.staged.includes(id)),
   )
@@ -131,7 +135,7 @@ function findHostsToFence({
 }
 
 /** Returns true if a transfer reads live data, so that the application has to stop first. */
-function needsStop({ source }: Transfer, fences: readonly string[]): boolean {
+function needsApplicationStopped({ source }: Transfer, fences: readonly string[]): boolean {
   if (source.kind === 'snapshot' || source.kind === 'archive') return false
   return !('from' in source && fences.includes(source.from))
 }
@@ -172,7 +176,7 @@ function needsNextImage(
   transfer: Transfer,
 ): boolean {
   const { volume: name, to: host, source } = transfer
-  const hasServer = findNextDatabaseServer(site, { name, host }) !== undefined
+  const hasServer = findDatabaseInNextRelease(site, { name, host }) !== undefined
   const users = next.volumes.flatMap(volume =>
     findTransfer(site, volume) === transfer ? volume.users : [],
   )
@@ -205,7 +209,7 @@ function buildStopSwitch(
   volumes: Volume[] | undefined,
   isClean: boolean,
 ): Stop {
-  const id = computeStopId(facts, volumes)
+  const id = computeStopReleaseId(facts, volumes)
   const buildStoppedRelease = ({ agent }: Member) => {
     const { hosts, settings: before } = agent.releases[0] ?? {}
     // Drop the routes on a host that is no longer a load balancer, because its last release still
@@ -218,7 +222,7 @@ function buildStopSwitch(
   }
   const subject = volumes ? 'Volume contents replaced' : `Stopped for a ${intent.kind}`
   const offer = { release: id, subject, user: intent.user, keepsDatabases: true }
-  const stop = planSwitch(members, offer, buildStoppedRelease)
+  const stop = planReleaseSwitch(members, offer, buildStoppedRelease)
   assert(stop !== undefined, 'the hosts have not applied this stop yet')
   const deliveries = members.map(host => ({
     host: host.label,
@@ -236,7 +240,7 @@ function buildStopSwitch(
  * swapping volumes, the command deploys a second such release to record the new `volumes`. The second
  * ID is the first ID followed by a hash of `volumes`.
  */
-function computeStopId(
+function computeStopReleaseId(
   { fresh: { salt } }: Pick<Facts, 'fresh'>,
   volumes: Volume[] | undefined,
 ): string {

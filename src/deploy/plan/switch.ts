@@ -12,7 +12,7 @@ export interface SwitchMember {
 }
 
 /** Plans the switch to a release. Returns undefined if all hosts are already running it. */
-export function planSwitch<Host extends SwitchMember>(
+export function planReleaseSwitch<Host extends SwitchMember>(
   members: readonly Host[],
   offer: Omit<Switch['offer'], 'number'>,
   getRelease: (host: Host) => Release,

@@ -24,8 +24,8 @@ import {
   type Volume,
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
-import { listOffsiteHosts, withStandbys } from './secrets.ts'
-import { listPlacedHosts, type Site } from './site.ts'
+import { listHostsWithOffsiteCredentials, withBackupHosts } from './secrets.ts'
+import { listHostsWithRoles, type Site } from './site.ts'
 
 /** The release that all hosts should run. */
 export interface Target {
@@ -49,7 +49,7 @@ export interface NeededPart {
    */
   readonly part: string
   /**
-   * The kind of host that the part is built for (see `describeHostKind`). Empty if the part works on every host.
+   * The kind of host that the part is built for (see `describeHostKindForBuild`). Empty if the part works on every host.
    */
   readonly kind: string
   readonly hosts: readonly Member[]
@@ -79,11 +79,11 @@ export function buildTarget(
     keepsDatabases ? withCurrentVolumes(written, volumes) : written,
     origin.ports,
   )
-  const placed = listPlacedHosts(site)
+  const placed = listHostsWithRoles(site)
   const partOf = (host: Member) => {
     const place = findPlacedHost(host, placed)
     const treeIn = ({ trees }: Origin, part: string) =>
-      trees[toTreeKey({ part, kind: describeHostKind(application, part, host) })]
+      trees[toTreeKey({ part, kind: describeHostKindForBuild(application, part, host) })]
     const treeOf = (part: string) => treeIn(origin, part) ?? ''
     const services = application.services.map(service =>
       omittedServices.includes(service.name) ? { ...service, hosts: [] } : service,
@@ -92,7 +92,7 @@ export function buildTarget(
     const { balancer } = (
       omittedServices.length > 0 ? buildHostRelease(application, place, placed, treeOf) : hostRelease
     ).settings
-    const withStandbyHosts = withStandbys({ ...application, services })
+    const withStandbyHosts = withBackupHosts({ ...application, services })
     const standbyTrees = (buildHostRelease(withStandbyHosts, place, placed, treeOf).trees ?? []).filter(
       // These are the file trees that the host stores in case it has to take over another host's
       // services. In a rollback or restore (`keepsDatabases`), only include the trees that the host
@@ -105,10 +105,10 @@ export function buildTarget(
     // A rollback or restore never sends a service's settings, which include its secrets, to a host that
     // doesn't have them yet. Only a deploy may do that, because it asks the operator before a backup
     // host changes.
-    const entrusted = withStandbys(application).services.filter(
+    const entrusted = withBackupHosts(application).services.filter(
       service =>
         service.hosts.includes(host.destination) &&
-        (!keepsDatabases || site.history.hasSettings(host, service.name)),
+        (!keepsDatabases || site.history.hostHasServiceSettings(host, service.name)),
     )
     const release = {
       ...hostRelease,
@@ -131,14 +131,16 @@ export function buildTarget(
           .flatMap(
             past => treeIn(past.origin, part) ?? treeIn(past.origin, OTHER_PART[part] ?? part) ?? [],
           )
-          .find(other => other !== treeOf(part) && hasTree(site, other))
+          .find(other => other !== treeOf(part) && isTreeOnAnyMember(site, other))
         return { ...folder, tree: treeOf(part), earlier }
       },
     )
     return { release, assets }
   }
   return {
-    id: name + computePlacementDigest(origin, placed, volumes, listOffsiteHosts(application)),
+    id:
+      name +
+      computePlacementDigest(origin, placed, volumes, listHostsWithOffsiteCredentials(application)),
     commit,
     subject,
     origin,
@@ -156,16 +158,16 @@ export function emptyTarget(): Target {
   }
 }
 
-export function listNeededParts(
+export function listNeededReleaseParts(
   site: Pick<Site, 'application' | 'members' | 'trustedMembers' | 'named'>,
   application: ApplicationSpec,
 ): NeededPart[] {
-  const placed = listPlacedHosts(site)
+  const placed = listHostsWithRoles(site)
   const needs = new Map<string, NeededPart>()
   for (const host of site.members)
     for (const part of buildHostRelease(application, findPlacedHost(host, placed), placed, name => name)
       .trees ?? []) {
-      const need = { part, kind: describeHostKind(application, part, host) }
+      const need = { part, kind: describeHostKindForBuild(application, part, host) }
       needs.set(toTreeKey(need), {
         ...need,
         hosts: [...(needs.get(toTreeKey(need))?.hosts ?? []), host],
@@ -178,7 +180,10 @@ export function toTreeKey({ part, kind }: Pick<NeededPart, 'part' | 'kind'>): st
   return `${part} ${kind}`.trim()
 }
 
-export function hasTree({ members }: Pick<Site, 'members'>, tree: string | undefined): boolean {
+export function isTreeOnAnyMember(
+  { members }: Pick<Site, 'members'>,
+  tree: string | undefined,
+): boolean {
   return members.some(({ agent }) => agent.trees.includes(tree ?? ''))
 }
 
@@ -191,7 +196,7 @@ export function withSiteAddresses(
   application: ApplicationSpec,
   ports: Origin['ports'] = {},
 ): ApplicationSpec {
-  const placed = listPlacedHosts(site)
+  const placed = listHostsWithRoles(site)
   return withAddresses(
     application,
     ports,
@@ -203,7 +208,7 @@ export function withSiteAddresses(
  * Returns the domains of a release to which a request can be sent, which excludes wildcards such as
  * `*.example.com`.
  */
-export function listRequestableDomains(release: Release | null | undefined): string[] {
+export function listNonWildcardDomains(release: Release | null | undefined): string[] {
   const pools = Object.values(release?.settings.balancer?.pools ?? {})
   return pools.flatMap(({ domains = [] }) => domains).filter(name => !name.includes('*.'))
 }
@@ -213,7 +218,7 @@ export function listRequestableDomains(release: Release | null | undefined): str
  * build of that part. A build can depend on the CPU, the system's libraries and the path at which it
  * ran. The result is empty if the part works on any host.
  */
-export function describeHostKind(
+export function describeHostKindForBuild(
   application: ApplicationSpec,
   part: string,
   { system, agent }: Member,
@@ -233,7 +238,7 @@ function computePlacementDigest(
   origin: Origin,
   placed: readonly PlacedHost[],
   volumes: readonly Volume[],
-  standbys: readonly string[],
+  offsiteHosts: readonly string[],
 ): string {
   const placement = [
     placed.map(({ ip }) => ip ?? '').sort(),
@@ -241,7 +246,7 @@ function computePlacementDigest(
     origin.sections.balancer?.failover &&
       placed.flatMap(({ isBalancer, publicIps }) => (isBalancer && publicIps) || []).sort(),
     origin.services.map(({ hosts, digest }) => [hosts, digest]),
-    standbys,
+    offsiteHosts,
     origin.commit,
     Object.entries(origin.trees).sort(([a], [b]) => (a < b ? -1 : 1)),
     ...volumes,

@@ -9,7 +9,7 @@ import {
   DATA_DIR,
   isBindMount,
   supportsSqlDump,
-  isServerMount,
+  isDatabaseServerMount,
   isWithin,
 } from '../../host/volumes/index.ts'
 import {
@@ -23,12 +23,12 @@ import {
   listWritableMounts,
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
-import { type CarryOverArguments, pairVolumes } from './carry-over.ts'
-import { buildVolumeConsent, isAccepted } from './consent.ts'
+import { type CarryOverArguments, pairAbandonedWithEmptyVolumes } from './carry-over.ts'
+import { buildVolumeConsent, isConsentGiven } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
-import { listPlacedHosts, type Site } from './site.ts'
+import { listHostsWithRoles, type Site } from './site.ts'
 import type { RuleResults, Transfer } from './steps.ts'
 import { findActiveDeploy } from './switch.ts'
 import { coversWrittenPath } from './files-outside-volumes.ts'
@@ -64,7 +64,9 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleRes
   const refusals = [
     ...left,
     ...next.flatMap(use =>
-      replacesContents(findTransfer(site, use)) ? [] : [...checkNextVolume(site, use, next, left)],
+      replacesContents(findTransfer(site, use))
+        ? []
+        : [...checkVolumeHasNewestData(site, use, next, left)],
     ),
     ...next.flatMap(use => [...checkSharedBindMount(site, use)]),
     ...checkFencedVolumes(site),
@@ -73,8 +75,8 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleRes
       ? services.filter(isDatabase).flatMap(each => [...checkDatabaseCredentials(site, each)])
       : []),
   ]
-  for (const refusal of withCarryOver(site, next, refusals))
-    if (!isAccepted(site, refusal.token)) yield refusal
+  for (const refusal of withExportAndImportCommands(site, next, refusals))
+    if (!isConsentGiven(site, refusal.token)) yield refusal
     else if (refusal.code === 'volume-left')
       yield { code: 'volume-abandoned', volume: refusal.volume, on: refusal.on }
   for (const use of next)
@@ -86,11 +88,11 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleRes
       site.members.some(({ label, agent }) => label === on && agent.application.isFenced)
     )
       yield { code: 'older-copy-kept', volume, on }
-  const placed = listPlacedHosts(site)
+  const placed = listHostsWithRoles(site)
   // A volume gets a new generation if it diverged or was lost. A lost volume no longer looks lost once
   // this deploy has recreated it, so check whether the operator accepted its loss instead.
   const startsOver = (each: KnownVolume) =>
-    each.hasDiverged || isAccepted(site, buildVolumeConsent(site, 'volume-lost', each).token)
+    each.hasDiverged || isConsentGiven(site, buildVolumeConsent(site, 'volume-lost', each).token)
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
     const kept =
@@ -281,21 +283,21 @@ function coversWrittenFiles(
 
 /**
  * Checks that a volume of the next release holds the newest data.
- * @param left the refusals from `checkExistingVolumes`. If one of them already says that a service
+ * @param earlierRefusals the refusals from `checkExistingVolumes`. If one of them already says that a service
  *   would switch from its old volume to this one, this volume isn't reported again.
  */
-function* checkNextVolume(
+function* checkVolumeHasNewestData(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
   next: readonly VolumeUse[],
-  left: readonly VolumeRefusal[],
+  earlierRefusals: readonly VolumeRefusal[],
 ): Generator<VolumeRefusal> {
   const { members, volumes, intent } = site
   const { name, host, users } = use
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
-  const isSubstitute = left.some(
+  const isSubstitute = earlierRefusals.some(
     refusal =>
       refusal.code === 'volume-left' &&
       refusal.instead.some(({ volume, on }) => volume === name && on === host),
@@ -305,7 +307,7 @@ function* checkNextVolume(
     const returns =
       name === DATA_DIR &&
       users.some(user => user.paths.some(path => !paths.some(kept => isWithin(kept, path))))
-    if (isLostOn(agent, known))
+    if (hasHostLostVolume(agent, known))
       yield {
         ...buildVolumeConsent(site, 'volume-lost', known),
         allLost: listLostVolumes(site),
@@ -412,7 +414,7 @@ function* checkSharedBindMount(
  * Finds the last of the refusals that are about a volume that the deploy would abandon. Adds the export
  * and import commands to it, with which the operator can copy the data to the new volumes.
  */
-function withCarryOver(
+function withExportAndImportCommands(
   site: Pick<Site, 'application' | 'members' | 'volumes'>,
   next: readonly VolumeUse[],
   refusals: readonly VolumeRefusal[],
@@ -434,7 +436,7 @@ function withCarryOver(
     return volume && !staysInUse ? { ...volume, label: refusal.volume, other } : []
   })
   const fresh = next.filter(use => !volumes.some(old => old.isCurrent && isSameVolume(old, use)))
-  const pairs = pairVolumes(`../${application.name}-export`, left, fresh)
+  const pairs = pairAbandonedWithEmptyVolumes(`../${application.name}-export`, left, fresh)
   const last = leaving.at(-1)
   if (last === undefined || pairs.imports.length === 0) return [...refusals]
   const other = left.find(volume => volume.other)?.other
@@ -463,7 +465,9 @@ function* checkDatabaseCredentials(
     if (
       !hasFiles ||
       !credentials ||
-      !listWritableMounts(service).some(mount => mount.volume === use.name && isServerMount(mount))
+      !listWritableMounts(service).some(
+        mount => mount.volume === use.name && isDatabaseServerMount(mount),
+      )
     )
       continue
     const variables = Object.entries(hashCredentials(settings, mapSecretsToPaths(service))).flatMap(
@@ -504,7 +508,7 @@ export function findLeftoverVolumes(
       const isOwn =
         host === label &&
         !isBindMount(name) &&
-        listWritableMounts(service).some(mount => mount.volume === name && isServerMount(mount))
+        listWritableMounts(service).some(mount => mount.volume === name && isDatabaseServerMount(mount))
       const next = hashCredentials(service.settings, mapSecretsToPaths(service))
       return isFree && isOwn && hasFiles && credentials && !isDeepStrictEqual(credentials, next)
         ? name
@@ -543,7 +547,8 @@ function listRollbackVolumes(
 function listLostVolumes({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
   const lost = volumes.filter(
     volume =>
-      volume.isCurrent && isLostOn(members.find(({ label }) => label === volume.host)?.agent, volume),
+      volume.isCurrent &&
+      hasHostLostVolume(members.find(({ label }) => label === volume.host)?.agent, volume),
   )
   return [...new Set(lost.map(({ name }) => name))]
 }
@@ -552,7 +557,7 @@ function listLostVolumes({ volumes, members }: Pick<Site, 'members' | 'volumes'>
  * Returns true if a host has lost a volume. That includes a host with no record of the volume, which
  * means that the host was reinstalled.
  */
-function isLostOn(agent: Member['agent'] | undefined, { name, ip }: KnownVolume): boolean {
+function hasHostLostVolume(agent: Member['agent'] | undefined, { name, ip }: KnownVolume): boolean {
   const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === ip)
   return agent !== undefined && (!isRemembered || agent.found[name]?.isLost === true)
 }

@@ -49,7 +49,7 @@ export function findFreeTunnelIp(
 ): string | undefined {
   const base =
     peers.find(({ isInside }) => isInside)?.ip ??
-    PREFIXES.map(prefix => `${prefix}.1`).find(ip => isTunnelRange(ip, routes))
+    PREFIXES.map(prefix => `${prefix}.1`).find(ip => isInFreeTunnelRange(ip, routes))
   return Array.from({ length: PEERS_MAX }, (_, index) => base?.replace(/\d+$/, `${index + 1}`)).find(
     candidate => peers.every(peer => peer.ip !== candidate),
   )
@@ -59,7 +59,7 @@ export function findFreeTunnelIp(
  * Returns true if an IP address is in a range that Muster could choose for a new tunnel, given the
  * networks that the hosts already use.
  */
-export function isTunnelRange(ip: string, routes: readonly string[]): boolean {
+export function isInFreeTunnelRange(ip: string, routes: readonly string[]): boolean {
   const prefix = ip.replace(/\.\d+$/, '')
   return (
     PREFIXES.includes(prefix) &&

@@ -26,7 +26,12 @@ export {
 export { type SwimTable, PlainTable } from './swim-table.ts'
 export type * from './wire/messages.ts'
 export { decodeMessage, encodeMessage } from './wire/messages.ts'
-export { openPacket, PACKET_BYTES_MAX, PacketRefusedError, sealPacket } from './wire/packet.ts'
+export {
+  decryptAndUnpackPacket,
+  PACKET_BYTES_MAX,
+  PacketRefusedError,
+  sealPacket,
+} from './wire/packet.ts'
 export { PROFILES, type Profile, type ProfileTiming } from './profiles.ts'
 export { sealStream, StreamReader } from './wire/stream.ts'
 export type { Suspicion } from './suspicion.ts'

@@ -102,7 +102,7 @@ export class Membership {
    */
   announceSelf(nowMs: number, done?: () => void): void {
     const isJoin = !isUp(this.local) // a new table entry starts out as `dead`
-    this.#gossipOwnAlive(this.local.incarnation, nowMs, done)
+    this.#gossipOwnAliveMessage(this.local.incarnation, nowMs, done)
     this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member: this.local })
   }
 
@@ -178,14 +178,14 @@ export class Membership {
   #canChangeMember(node: string, alive: AliveFields): boolean {
     const member = this.#context.table.get(node)
     if (!this.#isRefutableIncarnation(alive.incarnation, member)) return false
-    if (member === undefined) return isValidAlive(node, alive)
+    if (member === undefined) return isValidAliveMessage(node, alive)
     if (this.isLeaving && this.isLocal(member)) return false
     // An alive message with an outdated incarnation is normally ignored. Accept it if it names a
     // different address, because a node that restarted at a new address counts its incarnations from 1
     // again.
     return (
       (!this.#isStaleAlive(member, alive) || this.#hasOtherAddress(member, alive)) &&
-      isValidAlive(node, alive)
+      isValidAliveMessage(node, alive)
     )
   }
 
@@ -217,12 +217,12 @@ export class Membership {
     const { table } = this.#context
     const existing = table.get(alive.node)
     if (existing === undefined && !this.#makeRoomForMember(alive.node, nowMs)) return
-    const member = existing ?? table.add(this.#toInfo(alive), nowMs)
+    const member = existing ?? table.add(this.#toMemberInfo(alive), nowMs)
     const hasOtherAddress = this.#hasOtherAddress(member, alive)
     if (hasOtherAddress && !this.#mayChangeAddress(member)) return this.#reportConflict(member, alive)
     if (!hasOtherAddress && this.#isStaleAlive(member, alive)) return
     this.#endSuspicion(member)
-    if (this.isLocal(member)) this.#refuteWrongAlive(alive, nowMs)
+    if (this.isLocal(member)) this.#refuteAliveMessageIfWrong(alive, nowMs)
     else this.#updateMember(member, alive, nowMs)
   }
 
@@ -251,7 +251,7 @@ export class Membership {
     return !isFull()
   }
 
-  #toInfo({ node: name, addr, port, meta, vsn }: Alive): MemberInfo {
+  #toMemberInfo({ node: name, addr, port, meta, vsn }: Alive): MemberInfo {
     const ip = ipFromBytes(addr)
     assert(ip !== undefined && vsn !== undefined, 'only a valid alive message is applied')
     return this.#context.intern({ name, addr, ip, port: this.#portOrDefault(port), meta, vsn })
@@ -280,7 +280,7 @@ export class Membership {
     this.#context.emit({ kind: 'conflict', existing, other })
   }
 
-  #refuteWrongAlive(alive: Alive, nowMs: number): void {
+  #refuteAliveMessageIfWrong(alive: Alive, nowMs: number): void {
     const { incarnation, meta, vsn } = this.local
     const isSame =
       alive.vsn !== undefined && sameVersions(alive.vsn, vsn) && sameBytes(alive.meta, meta)
@@ -314,7 +314,7 @@ export class Membership {
     const isUpdate = this.#hasOtherAddress(member, alive) || !sameBytes(member.meta, alive.meta)
     this.#broadcast(member.name, alive)
     member.incarnation = alive.incarnation
-    member.info = this.#toInfo(alive)
+    member.info = this.#toMemberInfo(alive)
     if (member.state !== 'alive') member.setState('alive', nowMs)
     if (isJoin || isUpdate)
       this.#context.emit({ kind: 'changed', change: isJoin ? 'join' : 'update', member })
@@ -323,10 +323,10 @@ export class Membership {
   /** Refutes a false message about this node, by gossiping `alive` with a higher incarnation. */
   #refute(accusedIncarnation: number, nowMs: number): void {
     this.#context.awareness.worsen(1)
-    this.#gossipOwnAlive(Math.max(this.local.incarnation, accusedIncarnation), nowMs)
+    this.#gossipOwnAliveMessage(Math.max(this.local.incarnation, accusedIncarnation), nowMs)
   }
 
-  #gossipOwnAlive(highestIncarnation: number, nowMs: number, done?: () => void): void {
+  #gossipOwnAliveMessage(highestIncarnation: number, nowMs: number, done?: () => void): void {
     this.local.incarnation = Math.min(highestIncarnation + 1, U32_MAX)
     if (this.local.state !== 'alive') this.local.setState('alive', nowMs)
     this.#broadcast(this.local.name, this.createOwnAliveMessage(), done)
@@ -378,7 +378,7 @@ export function createLeaveMessage({ name, incarnation }: Pick<Member, 'name' | 
   return { type: 'dead', incarnation, node: name, from: name }
 }
 
-function isValidAlive(node: string, { vsn, meta, addr }: AliveFields): boolean {
+function isValidAliveMessage(node: string, { vsn, meta, addr }: AliveFields): boolean {
   if (vsn === undefined || !areValidVersions(vsn)) return false
   if (node.length === 0 || node.length > NAME_LENGTH_MAX) return false
   return meta.length <= META_BYTES_MAX && ipFromBytes(addr) !== undefined

@@ -119,7 +119,7 @@ class AllMemberEvents implements EventBuffer<MemberEvent> {
 
   add(event: MemberEvent): void {
     for (const member of event.members) {
-      if (event.kind === 'member-leave') this.#dropFailure(member.name)
+      if (event.kind === 'member-leave') this.#dropMemberFailedEvent(member.name)
       const last = this.#events.at(-1)
       if (last?.kind === event.kind && !last.members.has(member.name))
         last.members.set(member.name, member)
@@ -137,7 +137,7 @@ class AllMemberEvents implements EventBuffer<MemberEvent> {
    * Drops the member's latest buffered event if it is `member-failed`, because a member that is leaving
    * can appear to have failed until its leave message arrives.
    */
-  #dropFailure(name: string): void {
+  #dropMemberFailedEvent(name: string): void {
     const latest = this.#events.findLast(({ members }) => members.has(name))
     if (latest?.kind === 'member-failed') latest.members.delete(name)
   }

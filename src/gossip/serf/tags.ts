@@ -38,7 +38,7 @@ export function tagValue(tags: Tags, name: string): string {
  * @throws TagsTooLargeError if the result is longer than 512 bytes
  */
 export function encodeTags(tags: Tags): Uint8Array {
-  const meta = toMeta(tags)
+  const meta = toMemberlistMeta(tags)
   if (meta.length > TAGS_BYTES_MAX) throw new TagsTooLargeError(meta.length)
   return meta
 }
@@ -48,10 +48,10 @@ export function encodeTags(tags: Tags): Uint8Array {
  * the limit.
  */
 export function countTagsBytes(tags: Tags): number {
-  return toMeta(tags).length
+  return toMemberlistMeta(tags).length
 }
 
-function toMeta(tags: Tags): Uint8Array {
+function toMemberlistMeta(tags: Tags): Uint8Array {
   return encodeMsgpack(new Map(Object.entries(tags)), 'old', TAGS_MAGIC)
 }
 

@@ -135,7 +135,7 @@ test("the record lists all servers that don't fit in the tags, and the record's 
   tags.setContainers(
     Array.from({ length: 99 }, (_, i) => ({ pool: `site${i}`, port: 4000 + i, weight: 1 })),
   )
-  const { endpoints } = readEndpoints(tags.announcer(), 'web')
+  const { endpoints } = readEndpoints(tags.asSeenByOthers(), 'web')
   expect(endpoints.filter(({ pool }) => pool === 'web').map(({ port }) => port)).toEqual(ports)
   expect(endpoints.filter(({ isLabeled }) => isLabeled)).toHaveLength(99)
   expect(Object.keys(decodeTags(encodeTags(tags.computeAllTags())).tags)).toEqual([

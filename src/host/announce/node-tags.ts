@@ -113,7 +113,7 @@ export class NodeTags {
   }
 
   /** Returns this node as other members will see it. */
-  announcer(): Announcer {
+  asSeenByOthers(): Announcer {
     return { tags: this.#ownTags, record: this.record.record }
   }
 
@@ -349,7 +349,7 @@ export class NodeTags {
    */
   #buildComingSection(services: readonly ServiceStatus[]): Map<string, true> {
     const coming = services.filter(
-      status => isExpectedSoon(status) && this.#computeEndpointState(status) !== 'ready',
+      status => isExpectedReadySoon(status) && this.#computeEndpointState(status) !== 'ready',
     )
     const pools = this.#specs.flatMap(({ pool, ownsData }) =>
       pool !== undefined && ownsData && coming.some(({ spec }) => spec.pool === pool) ? pool : [],
@@ -426,7 +426,7 @@ export function assertTagsFit(ownTags: Tags, services: readonly ServiceSpec[]): 
  * or its old instance is being replaced. The expectation ends once the new instance is ready or has
  * failed once.
  */
-function isExpectedSoon({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
+function isExpectedReadySoon({ state, difference, failure, wasReady, reason }: ServiceStatus): boolean {
   if (difference !== undefined)
     return difference === 'changed' && (state === 'stopping' || state === 'stopped')
   if (failure !== undefined || wasReady) return false

@@ -43,7 +43,7 @@ export function computePortRules(
     const { application, image, user = '', pool, port, published = [], public_ports = [] } = spec
     const main = port === undefined ? [] : [{ port, protocol: 'tcp' } as const]
     const named = [...main, ...published.map(({ outside: port, protocol }) => ({ port, protocol }))]
-    const open = [...public_ports, ...(isAnnounced(spec, feedsTraefik) ? main : [])]
+    const open = [...public_ports, ...(isAnnouncedExternally(spec, feedsTraefik) ? main : [])]
     // For a container, Docker listens on the port, and Docker runs as root.
     const uid = application === undefined ? undefined : image === undefined ? uids.get(user) : 0
     const owned = (ports: readonly HostPort[]) =>
@@ -106,7 +106,7 @@ export function portText({ port, protocol }: HostPort): string {
  * Returns true if the service's `port` is announced to a registry or to Traefik. It then receives
  * requests from systems whose addresses Muster doesn't know.
  */
-export function isAnnounced({ register, pool }: ServiceSpec, feedsTraefik: boolean): boolean {
+export function isAnnouncedExternally({ register, pool }: ServiceSpec, feedsTraefik: boolean): boolean {
   return register !== undefined || (feedsTraefik && pool !== undefined)
 }
 

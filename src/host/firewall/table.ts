@@ -244,15 +244,15 @@ export function parseRefusedSetNames(listing: string): string[] {
  * it. If the mark is still there later, nobody has flushed the table or loaded an old copy from
  * `/etc/nftables.conf`.
  */
-export function buildMarkCommand(table: string, text: string): string {
+export function buildDigestMarkCommand(table: string, text: string): string {
   return `add rule ${table} metadata return comment "${computeDigest(text)}"\n`
 }
 
 /**
- * Returns true if the output of `nft list ruleset` contains the mark that `buildMarkCommand` creates for
+ * Returns true if the output of `nft list ruleset` contains the mark that `buildDigestMarkCommand` creates for
  * `text`.
  */
-export function hasMark(listing: string, text: string): boolean {
+export function hasDigestMark(listing: string, text: string): boolean {
   return listing.includes(`comment "${computeDigest(text)}"`)
 }
 

@@ -49,7 +49,7 @@ export function splitMessageText(text: string, bytesMax: number): string[] {
   let end = 0
   let bytes = 0
   for (const character of safe) {
-    const size = countBytes(character.codePointAt(0) ?? 0)
+    const size = countEncodedBytes(character.codePointAt(0) ?? 0)
     if (bytes + size > bytesMax) {
       // Escape a trailing newline, because the server would drop it.
       pieces.push(safe.slice(start, end).replace(/\n$/, escapeControl))
@@ -149,7 +149,7 @@ function escapeControl(character: string): string {
   return `#${character.charCodeAt(0).toString(8).padStart(3, '0')}`
 }
 
-function countBytes(codePoint: number): number {
+function countEncodedBytes(codePoint: number): number {
   if (codePoint < 0x20) return ESCAPE_BYTES
   if (codePoint < 0x80) return 1
   if (codePoint < 0x800) return 2

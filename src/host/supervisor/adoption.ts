@@ -7,7 +7,7 @@ import { type ServiceOwner, placeholderSpec, parseReplicaNumber, type ServiceSpe
  * owner, so it is included if its service is in `configured`.
  * @param records maps the key of each record to its owner, or to undefined if the record is damaged
  */
-export function listRecordedKeys(
+export function listProcessRecordKeys(
   owner: ServiceOwner,
   configured: readonly ServiceSpec[],
   records: ReadonlyMap<string, ServiceOwner | undefined>,

@@ -75,7 +75,8 @@ export function findExplainingLine(
     return lines.find(({ text }) => SENT_SIGNAL.test(text))?.index
   const last = findLastError(lines) ?? (status === 0 ? undefined : findLastFailure(lines))
   if (last === undefined) return undefined
-  const { index, text } = findWrappedException(last, lines) ?? findCauseBefore(last, lines) ?? last
+  const { index, text } =
+    findWrappedException(last, lines) ?? findEarlierLineWithCause(last, lines) ?? last
   // A line that ends with a colon only introduces the message on the next line, as in Rust's
   // `thread 'main' panicked at src/main.rs:6:61:`.
   const isHeading = text.endsWith(':') && /\S/.test(output[index + 1] ?? '')
@@ -126,9 +127,9 @@ function findLastError(lines: readonly Line[]): Line | undefined {
   }
   const isLogged = errors.every(({ text }) => LOGGED_ERROR.test(text))
   return (
-    (isLogged ? errors.findLast(({ text }) => !isConsequence(text)) : undefined) ??
+    (isLogged ? errors.findLast(({ text }) => !isGenericFailureLine(text)) : undefined) ??
     errors.find(({ text }) => ADDRESS.test(text)) ??
-    errors.find(({ text }) => !isConsequence(text)) ??
+    errors.find(({ text }) => !isGenericFailureLine(text)) ??
     errors[0]
   )
 }
@@ -160,11 +161,11 @@ function findWrappedException(last: Line, lines: readonly Line[]): Line | undefi
  * If `last` is only a consequence, such as "exiting", returns the earlier line with the cause.
  * @returns undefined if `last` is itself a cause, or if no cause is found
  */
-function findCauseBefore(last: Line, lines: readonly Line[]): Line | undefined {
-  if (!isConsequence(last.text)) return undefined
+function findEarlierLineWithCause(last: Line, lines: readonly Line[]): Line | undefined {
+  if (!isGenericFailureLine(last.text)) return undefined
   const before = lines
     .filter(line => line.index < last.index && isUnindented(line))
-    .filter(({ text }) => !isConsequence(text))
+    .filter(({ text }) => !isGenericFailureLine(text))
     .slice(0, CAUSE_DISTANCE_MAX)
   return (
     before.find(({ text }) => CAUSE.test(text) || ERROR_NAME.test(text)) ??
@@ -172,7 +173,7 @@ function findCauseBefore(last: Line, lines: readonly Line[]): Line | undefined {
   )
 }
 
-function isConsequence(text: string): boolean {
+function isGenericFailureLine(text: string): boolean {
   return (
     CONSEQUENCE.test(text) &&
     !CAUSE.test(text) &&

@@ -2,7 +2,7 @@
  * The grace period: the extra time that a surplus replica, or an instance near its `mem_limit`, gets to
  * stop.
  */
-import { isBroken, type ReplaceCause } from './replacement.ts'
+import { isFailureCause, type ReplaceCause } from './replacement.ts'
 import { type ServiceSpec, resolveTransferTimeoutMs } from './spec.ts'
 
 /**
@@ -30,17 +30,18 @@ const JOB_MS_MAX = HOUR_MS
 /**
  * Returns the `stop` settings for a stop that isn't urgent, which allow a longer drain.
  *
- * If Muster initiated the stop (`isUnasked`), a worker also gets a longer timeout to finish its job. A
+ * If Muster initiated the stop (`isInitiatedByMuster`), a worker also gets a longer timeout to finish its job. A
  * service with a pool keeps `stop.timeout`, because it has no work left once it is drained.
  */
 export function computeGracefulStopSettings(
   { stop, pool }: ServiceSpec,
-  isUnasked: boolean,
+  isInitiatedByMuster: boolean,
 ): ServiceSpec['stop'] {
   return {
     ...stop,
-    drain: Math.max(stop.drain, DRAIN_MS_MAX[isUnasked ? 'unasked' : 'graceful']),
-    timeout: isUnasked && pool === undefined ? Math.max(stop.timeout, JOB_MS_MAX) : stop.timeout,
+    drain: Math.max(stop.drain, DRAIN_MS_MAX[isInitiatedByMuster ? 'unasked' : 'graceful']),
+    timeout:
+      isInitiatedByMuster && pool === undefined ? Math.max(stop.timeout, JOB_MS_MAX) : stop.timeout,
   }
 }
 
@@ -119,7 +120,8 @@ export class StopTimes {
     spec: ServiceSpec,
     cause: ReplaceCause | undefined,
   ): { settings: ServiceSpec['stop']; mayHang: boolean } {
-    if (isBroken(cause)) return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
+    if (isFailureCause(cause))
+      return { settings: { ...spec.stop, drain: cause.drainMs }, mayHang: true }
     const settings = this.#gracePeriod ? computeGracefulStopSettings(spec, this.#isUnasked) : spec.stop
     const drain = this.#transferPeriod ? resolveTransferTimeoutMs(spec) : settings.drain
     return { settings: { ...settings, drain }, mayHang: this.#hasFailed }

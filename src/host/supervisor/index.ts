@@ -21,7 +21,7 @@ export type { Supervisor } from './drivers/supervisor.ts'
 export { KILL_REPORTED_MS, StopTimeoutTracker } from './stop-timeouts.ts'
 export { computeGracefulStopSettings, type StopUrgency } from './grace-period.ts'
 export type { CheckLimit, ReadyAdvice, RunEnd, ServiceReason } from './reason.ts'
-export { isBroken, type MemoryUse, type ReplaceCause } from './replacement.ts'
+export { isFailureCause, type MemoryUse, type ReplaceCause } from './replacement.ts'
 export type { HostPort } from './schema.ts'
 export {
   toServiceEndpoint,
@@ -48,8 +48,8 @@ export { LimitWatch } from './drivers/limit-watch.ts'
 export { readCgroupParent } from './drivers/container/cgroup-parent.ts'
 export { buildSecurityOptions } from './drivers/container/create-options.ts'
 export {
-  findScopes,
-  isSliceFull,
+  findSystemdScopes,
+  isSliceNearTaskLimit,
   killScopes,
   readScopeMemory,
   readScopePids,

@@ -1,9 +1,9 @@
 /** Decides whether an unhealthy instance is replaced now, and how it stops. */
 import { backoffMs } from '../../base/tools/index.ts'
-import { isBroken, type ReplaceCause } from './replacement.ts'
+import { isFailureCause, type ReplaceCause } from './replacement.ts'
 import { type ServiceSpec, canStartBeforeOldStops } from './spec.ts'
 import type { ServiceStatus } from './status.ts'
-import { findDifference, type ManagedService } from './steps.ts'
+import { findOutdatedReason, type ManagedService } from './steps.ts'
 
 type Instance = ManagedService & { readonly status: Pick<ServiceStatus, 'difference' | 'replaced'> }
 
@@ -31,9 +31,9 @@ export function mayReplace(
   nowMs: number,
 ): boolean {
   const { state, spec, status, isSurplus, replaceCause } = instance
-  const isLeaving = status.difference === 'gone' || isSurplus === true || isBroken(replaceCause)
+  const isLeaving = status.difference === 'gone' || isSurplus === true || isFailureCause(replaceCause)
   if (state !== 'ready' || spec.restart.when === 'never' || isLeaving) return false
-  if (isBroken(cause)) return backoff.tryAcquire(spec.name, nowMs)
+  if (isFailureCause(cause)) return backoff.tryAllowReplacement(spec.name, nowMs)
   const serviceOf = ({ name, replicaOf = name }: ServiceSpec) => replicaOf
   return !all.some(other => serviceOf(other.spec) === serviceOf(spec) && isBeingReplaced(other))
 }
@@ -48,7 +48,11 @@ export function mayDrainLong(
   next: ServiceSpec | undefined,
   others: readonly ManagedService[],
 ): boolean {
-  if (next === undefined || isBroken(instance.replaceCause) || successorHasNewConfig(instance, next))
+  if (
+    next === undefined ||
+    isFailureCause(instance.replaceCause) ||
+    successorHasNewConfig(instance, next)
+  )
     return false
   return others.some(({ state }) => state === 'ready')
 }
@@ -62,7 +66,7 @@ export function successorHasNewConfig(
   { spec, mustRestart, replaceCause }: ManagedService,
   next: ServiceSpec,
 ): boolean {
-  return replaceCause === undefined || findDifference(next, { spec, mustRestart }) !== undefined
+  return replaceCause === undefined || findOutdatedReason(next, { spec, mustRestart }) !== undefined
 }
 
 /** Returns true from the moment that a replica's replacement begins until its successor is ready. */
@@ -92,7 +96,7 @@ export class ReplaceBackoff {
    * Allows a replacement of the named replica, and starts the pause before the next one.
    * @returns false, without starting a new pause, if the previous pause isn't over yet
    */
-  tryAcquire(name: string, nowMs: number): boolean {
+  tryAllowReplacement(name: string, nowMs: number): boolean {
     for (const [other, { untilMs }] of this.#pauses)
       if (nowMs >= untilMs + FORGET_MS) this.#pauses.delete(other)
     const last = this.#pauses.get(name)

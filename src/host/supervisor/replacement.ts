@@ -25,7 +25,7 @@ const REPEAT_WINDOW_MS = 600_000
  * Returns true if the instance is being replaced because it hangs or fails, rather than because of its
  * memory use. Such an instance is useless to its pool, so it doesn't wait for the disruption budget.
  */
-export function isBroken(
+export function isFailureCause(
   cause: ReplaceCause | undefined,
 ): cause is Extract<ReplaceCause, { readonly drainMs: number }> {
   return cause !== undefined && cause.code !== 'memory-limit'
@@ -43,7 +43,7 @@ const RUNAWAY_FACTOR = 1.25
  * instance was already above its limit when the replacement began, its size at that time counts as the
  * limit.
  */
-export function isRunaway(
+export function isFarAboveMemoryLimit(
   cause: ReplaceCause | undefined,
   { bytes, limitBytes }: MemoryUse,
 ): cause is Extract<ReplaceCause, MemoryUse> {
@@ -56,7 +56,7 @@ export function isRunaway(
  * is younger than `REPEAT_WINDOW_MS`. Otherwise returns undefined.
  * @param replaced why the previous instance was replaced
  */
-export function computeShortLifetimeMs(
+export function findAgeIfMemoryLimitRecurred(
   replaced: ReplaceCause | undefined,
   ageMs: number,
 ): number | undefined {

@@ -441,7 +441,7 @@ export const service = serviceKeys.transform((given, context) => {
       ['stop', 'delay'],
       'is longer than stop.drain, which limits the total wait; raise stop.drain as well',
     )
-  reportReadyProblems(given, report)
+  reportReadinessCheckProblems(given, report)
   const { environment, command = [] } = given
   const env = { ...environment, ...given.env }
   return { ...given, command, env, ready: given.ready ?? ready.parse({}) }
@@ -570,7 +570,7 @@ function reportPortProblems(given: GivenService, report: ReportProblem): void {
     report([], '"register" needs a "port", so that other systems can reach the service')
 }
 
-function reportReadyProblems(given: GivenService, report: ReportProblem): void {
+function reportReadinessCheckProblems(given: GivenService, report: ReportProblem): void {
   const { tcp, http, fd } = given.ready ?? {}
   if (tcp !== undefined && http !== undefined)
     report(['ready'], '"tcp" and "http" cannot be used together')

@@ -293,12 +293,12 @@ export const SUPERVISOR_ALERTS: AlertTypes<ServiceAlert> = {
     forMs: NORMAL_START_MS,
     summary: ({ node }) => say`Services on ${node} have no CPU or process limits`,
     description: ({ services, node, cause }) =>
-      say`${node} runs ${services} without Muster's CPU and process limits, because ${findNoLimitsCause(cause)?.[0]}. As a result, one application can starve the others`,
-    next: ({ cause }) => say`${findNoLimitsCause(cause)?.[1]}`,
+      say`${node} runs ${services} without Muster's CPU and process limits, because ${findUnenforcedLimitsExplanation(cause)?.[0]}. As a result, one application can starve the others`,
+    next: ({ cause }) => say`${findUnenforcedLimitsExplanation(cause)?.[1]}`,
   },
 }
 
-function findNoLimitsCause(cause: string) {
+function findUnenforcedLimitsExplanation(cause: string) {
   return Object.entries(NO_LIMITS_CAUSES).find(([code]) => code === cause)?.[1]
 }
 

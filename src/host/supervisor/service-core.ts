@@ -180,7 +180,7 @@ export class ServiceCore {
     this.#isRunning = true
     this.#startedAtMs = nowMs
     // The service was asked to stop while it was starting.
-    if (this.#state === 'stopping') return [REPORT, ...this.#signal(nowMs)]
+    if (this.#state === 'stopping') return [REPORT, ...this.#sendStopSignal(nowMs)]
     return [REPORT, ...this.#startProbing(nowMs)]
   }
 
@@ -290,7 +290,7 @@ export class ServiceCore {
     this.#mayHang = mayHang
     const report = this.#enterState('stopping', reason)
     if (!this.#isRunning) return report // The start hasn't finished yet, so `spawned` will send the signal.
-    if (!drain) return [...report, ...this.#signal(nowMs)]
+    if (!drain) return [...report, ...this.#sendStopSignal(nowMs)]
     this.#isDraining = true
     const waitsForSilentBalancers = settings.silent === 'wait'
     const limitMs = waitsForSilentBalancers ? Number.POSITIVE_INFINITY : settings.drain + DRAIN_EXTRA_MS
@@ -318,12 +318,12 @@ export class ServiceCore {
 
   /** Handles the end of the drain, whether or not it succeeded, by sending the stop signal. */
   drained(nowMs: number): ServiceEffect[] {
-    return this.#isDraining ? this.#signal(nowMs) : []
+    return this.#isDraining ? this.#sendStopSignal(nowMs) : []
   }
 
   /** Returns the next action that is due, if there is one. Can be called at any time. */
   tick(nowMs: number): ServiceEffect[] {
-    if (isDue(this.#signalAtMs, nowMs)) return this.#signal(nowMs)
+    if (isDue(this.#signalAtMs, nowMs)) return this.#sendStopSignal(nowMs)
     if (isDue(this.#killAtMs, nowMs)) {
       this.#killAtMs = undefined
       if (this.#stopTimeoutMs > 0 && !this.#mayHang)
@@ -335,7 +335,7 @@ export class ServiceCore {
       this.#recentRestarts++
       return this.#spawn()
     }
-    if (isDue(this.#readyByMs, nowMs)) return this.#stopUnready(nowMs)
+    if (isDue(this.#readyByMs, nowMs)) return this.#stopAfterReadyTimeout(nowMs)
     if (!isDue(this.#probeAtMs, nowMs)) return []
     this.#probeAtMs = undefined
     return [{ kind: 'probe', timeoutMs: PROBE_TIMEOUT_MS }]
@@ -392,7 +392,7 @@ export class ServiceCore {
     return [{ kind: 'probe', timeoutMs: PROBE_TIMEOUT_MS }]
   }
 
-  #stopUnready(nowMs: number): ServiceEffect[] {
+  #stopAfterReadyTimeout(nowMs: number): ServiceEffect[] {
     const { problem, also = { code: 'ready-more-time' } } = this.#failedProbe ?? {}
     const timeoutMs = this.#readyTimeoutMs
     const effects = this.stop(nowMs, {}, { code: 'ready-timeout', timeoutMs, problem, also })
@@ -400,7 +400,7 @@ export class ServiceCore {
     return effects
   }
 
-  #signal(nowMs: number): ServiceEffect[] {
+  #sendStopSignal(nowMs: number): ServiceEffect[] {
     this.#isDraining = false
     this.#signalAtMs = undefined
     // If a drain has already scheduled SIGKILL, never postpone it.

@@ -2,7 +2,7 @@ import { expect, test } from 'vitest'
 import {
   buildArgv,
   computeSpecHash,
-  canKeepRunning,
+  canChangeWithoutRestart,
   makeServiceSpec,
   type ServiceSpec,
 } from './spec.ts'
@@ -37,7 +37,11 @@ test("a service's hash depends only on its command and environment variables, an
 })
 
 test("changing a service's port requires a restart, but changing its weight or drain time does not", () => {
-  expect(canKeepRunning(service({ port: 3000 }), service({ port: 3000, weight: 5 }))).toBe(true)
-  expect(canKeepRunning(service(), service({ stop: { ...service().stop, drain: 60_000 } }))).toBe(true)
-  expect(canKeepRunning(service({ port: 3000 }), service({ port: 3001 }))).toBe(false)
+  expect(canChangeWithoutRestart(service({ port: 3000 }), service({ port: 3000, weight: 5 }))).toBe(
+    true,
+  )
+  expect(
+    canChangeWithoutRestart(service(), service({ stop: { ...service().stop, drain: 60_000 } })),
+  ).toBe(true)
+  expect(canChangeWithoutRestart(service({ port: 3000 }), service({ port: 3001 }))).toBe(false)
 })

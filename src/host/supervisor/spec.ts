@@ -435,17 +435,19 @@ export function canStartBeforeOldStops(spec: ServiceSpec): boolean {
  * Returns true if two specs differ only in settings that can change without a restart, such as
  * `weight`, `stop`, `scale`, `register` and `pre_deploy`.
  */
-export function canKeepRunning(a: ServiceSpec, b: ServiceSpec): boolean {
+export function canChangeWithoutRestart(a: ServiceSpec, b: ServiceSpec): boolean {
   return memoizedComparer(a)(b)
 }
 
 /**
- * Caches the results of `isSameProcess`, because every status report compares two specs. Without the
+ * Caches the results of `haveSameProcessSettings`, because every status report compares two specs. Without the
  * cache, these comparisons took a third of the startup time with 100 services.
  */
-const memoizedComparer = memoize((a: ServiceSpec) => memoize((b: ServiceSpec) => isSameProcess(a, b)))
+const memoizedComparer = memoize((a: ServiceSpec) =>
+  memoize((b: ServiceSpec) => haveSameProcessSettings(a, b)),
+)
 
-function isSameProcess(a: ServiceSpec, b: ServiceSpec): boolean {
+function haveSameProcessSettings(a: ServiceSpec, b: ServiceSpec): boolean {
   const relevant = (spec: ServiceSpec) => {
     const port = spec.hasAutoPort ? undefined : spec.port
     const variables = { env: mergeEnvVariables(spec), envFiles: undefined }

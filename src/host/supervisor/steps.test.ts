@@ -2,7 +2,7 @@ import fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { ServiceState } from './service-core.ts'
 import { makeServiceSpec, type ServiceSpec } from './spec.ts'
-import { type ManagedService, planNextSteps, findReplacedVolumeWriter } from './steps.ts'
+import { type ManagedService, planNextSteps, findOutgoingVolumeWriter } from './steps.ts'
 
 const service = (name: string, version = 'a', port = 3000 + Number(name.slice(1))): ServiceSpec =>
   makeServiceSpec(name, [version], { pool: 'web', port })
@@ -43,7 +43,7 @@ test('a service waits for the service that it replaces on a volume, but not for 
     const own = [runs(writer('pg'), 'stopped', true), runs(writer('backup'))]
     const byName = new Map(wanted.map(spec => [spec.name, spec]))
     const steps = planNextSteps(wanted, own, true, true, spec =>
-      findReplacedVolumeWriter(spec, [...own, ...others], byName),
+      findOutgoingVolumeWriter(spec, [...own, ...others], byName),
     )
     return steps.map(({ kind, key }) => `${kind} ${key}`)
   }

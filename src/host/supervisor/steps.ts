@@ -1,7 +1,7 @@
 import type { ReplaceCause } from './replacement.ts'
 import type { ServiceState } from './service-core.ts'
 import {
-  canKeepRunning,
+  canChangeWithoutRestart,
   type ServiceSpec,
   canStartBeforeOldStops,
   listWritableVolumes,
@@ -83,7 +83,7 @@ export type OutdatedReason = 'changed' | 'gone'
  * @param keepsRemoved if true, services that are no longer wanted keep running, unless another service
  *   needs their port
  * @param findWriter finds the instance that must exit before a service can use its volumes (see
- *   `findReplacedVolumeWriter`)
+ *   `findOutgoingVolumeWriter`)
  */
 export function planNextSteps(
   wanted: readonly ServiceSpec[],
@@ -94,7 +94,7 @@ export function planNextSteps(
 ): Step[] {
   const wantedByName = new Map(wanted.map(spec => [spec.name, spec]))
   const differenceOf = (service: ManagedService) =>
-    findDifference(wantedByName.get(service.spec.name), service)
+    findOutdatedReason(wantedByName.get(service.spec.name), service)
   const current = managed.filter(service => differenceOf(service) === undefined)
   const outdated = managed.filter(service => differenceOf(service) !== undefined)
   const withTraffic = outdated.filter(({ wasReady, state }) => wasReady && state !== 'stopping')
@@ -168,7 +168,7 @@ export function planNextSteps(
  * worker shares a SQLite database with its server.
  * @param all all instances on this host
  */
-export function findReplacedVolumeWriter(
+export function findOutgoingVolumeWriter(
   spec: ServiceSpec,
   all: readonly ManagedService[],
   wanted: ReadonlyMap<string, ServiceSpec>,
@@ -185,13 +185,13 @@ export function findReplacedVolumeWriter(
 }
 
 /** Returns why an instance is outdated, or undefined if it can keep running. */
-export function findDifference(
+export function findOutdatedReason(
   wanted: ServiceSpec | undefined,
   service: Pick<ManagedService, 'spec' | 'mustRestart' | 'replaceCause'>,
 ): OutdatedReason | undefined {
   if (wanted === undefined) return 'gone'
   const { spec, mustRestart, replaceCause } = service
-  const isSame = wanted.keepWhenChanged === true || canKeepRunning(spec, wanted)
+  const isSame = wanted.keepWhenChanged === true || canChangeWithoutRestart(spec, wanted)
   return isSame && !mustRestart && replaceCause === undefined ? undefined : 'changed'
 }
 

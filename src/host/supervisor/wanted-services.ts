@@ -6,7 +6,7 @@ import {
   deriveReplicaSpec,
   type ServiceSpec,
 } from './spec.ts'
-import { type OutdatedReason, findDifference } from './steps.ts'
+import { type OutdatedReason, findOutdatedReason } from './steps.ts'
 
 /**
  * The services that this host should run, grouped by owner. A service with `scale` doesn't run itself,
@@ -80,7 +80,7 @@ export class WantedServices {
       for (const name of recorded.filter(isReplica)) this.#recordedReplicas.add(name)
     }
     this.#configured.set(owner, configured)
-    this.#update(owner)
+    this.#rebuildWantedSpecs(owner)
   }
 
   /**
@@ -98,13 +98,13 @@ export class WantedServices {
     const name = names.find(free => !this.#replicas.has(free) && !isInUse(free))
     if (template === undefined || name === undefined) return undefined
     this.#replicas.add(name)
-    this.#update('configuration')
+    this.#rebuildWantedSpecs('configuration')
     return deriveReplicaSpec(template, name)
   }
 
   removeReplica(name: string): void {
     this.#replicas.delete(name)
-    this.#update('configuration')
+    this.#rebuildWantedSpecs('configuration')
   }
 
   replicaNames(service: string): string[] {
@@ -128,13 +128,13 @@ export class WantedServices {
     const added = next.filter(({ name }) => !current.some(spec => spec.name === name))
     const changed = current.flatMap(spec => {
       const wanted = next.find(({ name }) => name === spec.name)
-      const change = findDifference(wanted, { spec, mustRestart: false })
+      const change = findOutdatedReason(wanted, { spec, mustRestart: false })
       return change === undefined ? [] : [{ name: spec.name, change }]
     })
     return [...added.map(({ name }) => ({ name, change: 'new' as const })), ...changed]
   }
 
-  #update(owner: ServiceOwner): void {
+  #rebuildWantedSpecs(owner: ServiceOwner): void {
     const replicas = groupBy([...this.#replicas], name => name.replace(/\.\d+$/, ''))
     const unscheduled = this.configured(owner).filter(({ schedule }) => schedule === undefined)
     const wanted = unscheduled.flatMap(spec =>

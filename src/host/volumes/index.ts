@@ -23,11 +23,11 @@ export {
   listFiles,
   measureDirectoryUsage,
   packFiles,
-  readPostgresMajor,
+  readPostgresMajorVersion,
   unpackFiles,
 } from './drivers/confined-files.ts'
-export { readImageId, runsServerAt, VolumeGuard, type VolumeUser } from './drivers/guard.ts'
-export { copySpecialFiles, packLiveFiles, whilePaused } from './drivers/live-files.ts'
+export { readImageId, runsDatabaseServerAt, VolumeGuard, type VolumeUser } from './drivers/guard.ts'
+export { copySqliteAndSparseFiles, packLiveFiles, withContainerPaused } from './drivers/live-files.ts'
 export {
   type Container,
   dumpWithPrivateServer,
@@ -62,7 +62,7 @@ export {
   formatMount,
   isBindMount,
   supportsSqlDump,
-  isServerMount,
+  isDatabaseServerMount,
   isWithin,
   parseMount,
   normalizePath,

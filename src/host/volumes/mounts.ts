@@ -94,8 +94,8 @@ export function detectDataMounts(settings: MountSettings): DataMount[] {
     .map(mount => ({ ...mount, engine: detectEngine(mount, settings) }))
   const { engine } = settings
   if (engine === undefined) return mounts
-  const chosen = mounts.some(isServerMount)
-    ? mounts.filter(isServerMount)
+  const chosen = mounts.some(isDatabaseServerMount)
+    ? mounts.filter(isDatabaseServerMount)
     : filterWritableMounts(mounts)
   return mounts.map(mount => (chosen.includes(mount) ? { ...mount, engine } : mount))
 }
@@ -106,7 +106,7 @@ export function filterWritableMounts<T extends { readonly isReadOnly: boolean }>
   return mounts.filter(({ isReadOnly }) => !isReadOnly)
 }
 
-export function isServerMount({ engine }: { readonly engine: Engine }): boolean {
+export function isDatabaseServerMount({ engine }: { readonly engine: Engine }): boolean {
   return engine !== 'files'
 }
 

@@ -111,7 +111,9 @@ test('a browser retries a POST whose keep-alive connection closes without a resp
   const load = startLoad({ ...site.config, rates: { browser: 100 } }, deps)
   while (executed.length === new Set(executed).size) await load.waitForResponseFrom('web-1')
   expect(await load.stop()).toMatchObject({ lost: 0 })
-  expect(load.reconcile(executed).doubled).toHaveLength(executed.length - new Set(executed).size)
+  expect(load.reconcileWithLedgers(executed).doubled).toHaveLength(
+    executed.length - new Set(executed).size,
+  )
 })
 
 test('requests that the load generator cannot send do not count as lost, but the run then proves nothing', async () => {

@@ -152,8 +152,8 @@ export class LoadGenerator implements AsyncDisposable {
   }
 
   /** Compares the servers' ledgers with the sent requests. Call it once, after `stop`. */
-  reconcile(executed: Iterable<string>, isComplete?: boolean): Reconciliation {
-    return this.#log.reconcile(executed, isComplete)
+  reconcileWithLedgers(executedIds: Iterable<string>, isComplete?: boolean): Reconciliation {
+    return this.#log.reconcileWithLedgers(executedIds, isComplete)
   }
 
   /**

@@ -27,7 +27,7 @@ export function toDisplayText(text: string): string {
  * Removes the markers that attribute parts of a message to other agents, and names those agents once at
  * the end instead, as in `… (says web-1)`.
  */
-export function moveSourcesToEnd(marked: string): string {
+export function moveAttributionsToEnd(marked: string): string {
   const { text, sources } = unquoteAgentMessages(marked)
   return sources.length === 0
     ? text
@@ -44,7 +44,7 @@ export function formatClockTime(atMs: number, nowMs = atMs): string {
 }
 
 /** Formats a time as `14:02:11`, or as `Fri 14:02` if `hasDay` is true. */
-export function formatMoment(atMs: number, hasDay: boolean): string {
+export function formatTimeWithOptionalDay(atMs: number, hasDay: boolean): string {
   const day = new Date(atMs).toDateString().slice(0, 3)
   return hasDay ? `${day} ${formatClockTime(atMs).slice(0, 5)}` : formatClockTime(atMs)
 }

@@ -86,7 +86,7 @@ export const failedInRange = computed(() => {
 })
 
 /** Returns true if the server is in rotation and its most recent requests failed. */
-export function isFailing(id: string): boolean {
+export function isServerFailing(id: string): boolean {
   if ((traffic.value?.servers?.[id]?.failed ?? 0) > 0) return true
   return !past.value && readyIds.value.has(id) && lastFailedMs.value.has(id)
 }

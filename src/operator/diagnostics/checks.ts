@@ -16,7 +16,7 @@ export interface Checks {
  * Fetches the results of the checks from the agent that listens on `socket`.
  * @throws if the agent does not respond
  */
-export async function fetchChecks(socket: string): Promise<Checks> {
+export async function fetchDoctorChecks(socket: string): Promise<Checks> {
   const { alerts, needsKey } = await apiRequest(socket, 'GET /v1/why')
   // If this second request fails, still return the alerts.
   const { lines = [], publicMembers = [] } =

@@ -15,7 +15,7 @@
  * - `report/` runs on load balancers. It decides when alerts fire, records them, sends notifications,
  *   and maintains the dashboard's report.
  */
-export { logWithSentences, reasonFields, toSentence } from './alerts/to-sentence.ts'
+export { createSentenceLog, reasonFields, toSentence } from './alerts/to-sentence.ts'
 export type { RaisedAlert } from './alerts/facts.ts'
 export { askForSummary } from './report/other-balancers.ts'
 export { findRecentFailure, findReplacementReason } from './why/local-facts.ts'

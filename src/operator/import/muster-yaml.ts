@@ -62,7 +62,7 @@ export function addToMusterYaml(imported: readonly ImportResult[], options: Yaml
       add(
         'services',
         name,
-        withoutEmpty(service),
+        withoutEmptySettings(service),
         buildServiceComment(service, index === 0 ? differences : []),
       )
     }
@@ -126,10 +126,10 @@ function buildServiceComment(
 }
 
 /** Removes settings that are undefined or empty, including those nested in `restart` and `stop`. */
-function withoutEmpty(settings: ImportedSettings): ImportedSettings {
+function withoutEmptySettings(settings: ImportedSettings): ImportedSettings {
   const entries = Object.entries(settings).map(([key, value]) => [
     key,
-    /^(restart|stop)$/.test(key) ? withoutEmpty(value as ImportedSettings) : value,
+    /^(restart|stop)$/.test(key) ? withoutEmptySettings(value as ImportedSettings) : value,
   ])
   return Object.fromEntries(
     entries.filter(([, value]) => !/^(\{\}|\[\])$/.test(JSON.stringify(value ?? {}))),

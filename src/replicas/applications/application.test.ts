@@ -34,7 +34,7 @@ test('workers start after a boot even if a member has filled up the shared state
   const { application, host } = booted({
     setCompleteInCluster: () => Promise.reject(new RefusedError('the shared state is full')),
   })
-  await application.pass().catch(() => undefined)
+  await application.runPass().catch(() => undefined)
   expect(host.releaseSet).toMatchObject({ complete: OLD.release, hasWorkers: true })
 })
 
@@ -69,7 +69,7 @@ test('a host that is slow to switch releases says so, keeps its lease, and repor
     expect(await response).toBe(false)
   }
   reload.reject(new Error('HAProxy refuses it'))
-  await application.pass().catch(() => undefined)
+  await application.runPass().catch(() => undefined)
   expect(application.hasLease).toBe(true)
   await expect(application.handleLeaseRequest(request)).rejects.toThrow('HAProxy refuses it')
 })
@@ -82,7 +82,7 @@ test("a host that rolls back keeps announcing the failed deploy until that deplo
     await application.handleLeaseRequest({ ...next, application: 'shop', job: 'web-1', stage })
   expect(application.announced).toBe(next.number)
   hasOldServers = false
-  await application.pass()
+  await application.runPass()
   expect(application.announced).toBe(OLD.number)
 })
 

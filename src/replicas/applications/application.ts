@@ -183,7 +183,7 @@ export class Application {
    * deploy, this host switches to its release.
    * @throws RefusedError if a newer or conflicting deploy exists, or if the deploy's number is too far
    *   in the future
-   * @throws any error from `pass`
+   * @throws any error from `runPass`
    */
   recordOffer(deploy: Deploy): Promise<void> {
     return this.#queue.run(async () => {
@@ -211,7 +211,7 @@ export class Application {
    * without waiting for queued work.
    * @returns false if the host is still working on the request, in which case the job repeats it
    * @throws RefusedError if root hasn't offered the deploy, or if another deploy is in progress
-   * @throws any error from `pass`
+   * @throws any error from `runPass`
    */
   async handleLeaseRequest(request: LeaseRequest): Promise<boolean> {
     const { clock } = this.#deps
@@ -239,7 +239,7 @@ export class Application {
 
   /**
    * Activates the release set again after root has replaced a release's file.
-   * @throws any error from `pass`
+   * @throws any error from `runPass`
    */
   reload(): Promise<void> {
     return this.#queue.run(() => {
@@ -253,7 +253,7 @@ export class Application {
    * this once a second.
    * @throws if the release set can't be activated or the state can't be saved
    */
-  pass(): Promise<void> {
+  runPass(): Promise<void> {
     return this.#queue.run(() => this.#pass())
   }
 

@@ -139,11 +139,11 @@ function suggestMounts(
  * Returns the pseudo-volume name for snapshots of the files that a replica wrote outside its volumes,
  * such as `written:web.2`.
  */
-export function toWrittenVolumeName(replica: string): string {
+export function toWrittenFilesVolumeName(replica: string): string {
   return `written:${replica === PROCESSES ? 'processes' : replica}`
 }
 
-export function isWrittenVolume(name: string): boolean {
+export function isWrittenFilesVolume(name: string): boolean {
   return name.startsWith('written:')
 }
 

@@ -7,10 +7,10 @@
  * the settings from them.
  */
 export { Application, LEASE_MS } from './application.ts'
-export { announceFirstDeploys, Applications, CompleteReleases } from './drivers/applications.ts'
+export { announceDeploysAtStartup, Applications, CompleteReleases } from './drivers/applications.ts'
 export {
   listApplications,
-  readCompleteReleases,
+  readReleasesOfCompletedDeploys,
   readPublicIps,
   readRelease,
   readReleaseIfAny,
@@ -44,7 +44,7 @@ export {
   listReplicaContainers,
   type ApplicationStorage,
   createApplicationStorage,
-  findRunningServer,
+  findRunningDatabaseContainer,
 } from './drivers/application-storage.ts'
 export {
   findLayerData,
@@ -53,7 +53,7 @@ export {
   findLastRelease,
   listLayerDirectories,
   createReleaseFileMatcher,
-  withLayerPaths,
+  withReleaseEphemeralPaths,
 } from './drivers/find-written-files.ts'
 export {
   listDataPaths,
@@ -72,13 +72,13 @@ export {
 export {
   type DataAdvice,
   suggestDataSettings,
-  isWrittenVolume,
+  isWrittenFilesVolume,
   type DeclaredPathsByService,
   listDeclaredPathsInRelease,
   listDeclaredPaths,
   NO_PATHS,
   PROCESSES,
   serviceOfReplica,
-  toWrittenVolumeName,
+  toWrittenFilesVolumeName,
   formatYamlList,
 } from './declared-paths.ts'

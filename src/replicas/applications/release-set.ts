@@ -50,7 +50,7 @@ const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
  * @param read returns the release with the given ID
  */
 export function computeReleaseSetSettings(releaseSet: ReleaseSet, read: ReadRelease): Settings {
-  const { old: complete, next } = resolveReleases(releaseSet, read)
+  const { old: complete, next } = readOldAndNextReleases(releaseSet, read)
   const old = releaseSet.isFenced
     ? { ...complete, settings: withoutServices(complete.settings) }
     : complete
@@ -103,7 +103,7 @@ export function withoutServices(settings: Settings | undefined): Settings {
  * Returns the release of the last completed deploy (`old`) and the release being tested (`next`), each
  * combined with the databases that run alongside it.
  */
-export function resolveReleases(
+export function readOldAndNextReleases(
   releaseSet: Omit<ReleaseSet, 'hasWorkers'>,
   read: ReadRelease,
 ): { old: Release; next: Release } {
@@ -295,7 +295,7 @@ function runsPulledImage({ image }: Service): boolean {
  */
 function isWorker(service: Service): boolean {
   if (runsPulledImage(service) || isScheduled(service)) return false
-  return service.pool === undefined && sharedMaxOf(service) === undefined
+  return service.pool === undefined && maxTotalReplicasOf(service) === undefined
 }
 
 function isScheduled({ schedule }: Service): boolean {
@@ -312,8 +312,8 @@ function isScheduled({ schedule }: Service): boolean {
  * tested.
  */
 function withPreviousScaleMode(service: Service, old: Service | undefined): Service {
-  const max = sharedMaxOf(service)
-  const oldMax = sharedMaxOf(old ?? {})
+  const max = maxTotalReplicasOf(service)
+  const oldMax = maxTotalReplicasOf(old ?? {})
   const fits = max !== 0 && oldMax !== 0 && (old ?? service).port === service.port
   if ((max === undefined) === (oldMax === undefined) || !fits) return service
   const { scale: _, ...others } = service
@@ -324,18 +324,18 @@ function withPreviousScaleMode(service: Service, old: Service | undefined): Serv
  * Returns the service's maximum number of replicas in total across all hosts. Returns undefined if the
  * number of replicas is set per host.
  */
-function sharedMaxOf({ scale }: Service): number | undefined {
+function maxTotalReplicasOf({ scale }: Service): number | undefined {
   return typeof scale === 'object' ? scale.max : scale
 }
 
-function perHostOf({ scale }: Service): number | undefined {
+function replicasPerHostOf({ scale }: Service): number | undefined {
   return typeof scale === 'object' ? scale.per_host : undefined
 }
 
 /** Returns true if changing a service's settings from `a` to `b` wouldn't replace any instance. */
 export function isSameService(a: Service | undefined, b: Service | undefined): boolean {
   const relevant = (service: Service | undefined) =>
-    service && { ...service, scale: perHostOf(service) }
+    service && { ...service, scale: replicasPerHostOf(service) }
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 

@@ -36,7 +36,7 @@ export function describeSinglePointsOfFailure(
   copies: BackupState,
 ): string[] {
   const losses = [...releases].flatMap(([name, release]) =>
-    listLosses(name, release, hasFailover, copies),
+    listHostFailureLosses(name, release, hasFailover, copies),
   )
   return [...groupBy(losses, ({ host }) => host)].map(([host, hostLosses]) => {
     const parts = [...groupBy(hostLosses, ({ effect }) => effect)].map(([effect, same]) => {
@@ -48,7 +48,7 @@ export function describeSinglePointsOfFailure(
   })
 }
 
-function listLosses(
+function listHostFailureLosses(
   application: string,
   release: Release,
   hasFailover: boolean,

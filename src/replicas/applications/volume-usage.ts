@@ -9,7 +9,7 @@ import {
   type DataMount,
   detectDataMounts,
   envOf,
-  isServerMount,
+  isDatabaseServerMount,
   normalizePath,
   filterWritableMounts,
 } from '../../host/volumes/index.ts'
@@ -50,7 +50,7 @@ export function findDatabaseServer(
 ): { name: string; service: ReleasedService; engine: Engine } | undefined {
   for (const [name, service] of Object.entries(release?.settings.services ?? {}))
     for (const mount of service.mounts ?? [])
-      if (mount.volume === volume && isServerMount(mount))
+      if (mount.volume === volume && isDatabaseServerMount(mount))
         return { name, service, engine: mount.engine }
   return undefined
 }
@@ -149,7 +149,7 @@ function listVolumeUsers(declared: DeclaredService): [volume: string, user: Volu
       : []
   return [...groupBy(listWritableMounts(declared), ({ volume }) => volume)].map(([volume, mounts]) => {
     const paths = mounts.map(({ target }) => target)
-    const { PGDATA } = mounts.some(isServerMount) ? envOf(settings) : {}
+    const { PGDATA } = mounts.some(isDatabaseServerMount) ? envOf(settings) : {}
     const pgData = PGDATA && !paths.includes(normalizePath(PGDATA)) ? normalizePath(PGDATA) : undefined
     return [volume, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
   })

@@ -52,7 +52,7 @@ export function findReplicas(all: readonly Replicas[], name: string | undefined)
  * Finds a service's replicas by the name of the service or its pool.
  * @throws NotFoundError if no scaled service has that name
  */
-export function requireReplicas(
+export function findReplicasOrThrow(
   all: readonly Replicas[],
   name: string,
   { serf, supervisor }: NameDeps,
@@ -79,7 +79,7 @@ async function runAndRecordScaleCommand(request: ScaleRequest, deps: CommandDeps
   const record = { kind: 'command', actor, command, reason } as const
   try {
     if (number !== undefined) deps.state.assertCanWrite()
-    const replicas = requireReplicas(await deps.overview.fetchReplicas(service), service, deps)
+    const replicas = findReplicasOrThrow(await deps.overview.fetchReplicas(service), service, deps)
     assertReplicaCountAllowed(replicas, request)
     // Logged first, so that it precedes the records of its effects.
     deps.eventLog.append({ ...record, outcome: 'done' })

@@ -35,7 +35,7 @@ export class Overrides {
 
   /**
    * @param ownNames the services and pools that have `scale` on this node, as returned by
-   *   `listScaledNames`
+   *   `listScaledServicesAndPools`
    */
   constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
     this.#ownNames = ownNames
@@ -56,11 +56,11 @@ export class Overrides {
 
   /**
    * Sets the manual replica count of a service or pool.
-   * @param number the count, or undefined to return to autoscaling (`--auto`)
+   * @param count the count, or undefined to return to autoscaling (`--auto`)
    * @throws any error from `Table.set`
    */
-  set(name: string, number: number | undefined): Promise<void> {
-    return number === undefined ? this.#table.delete(name) : this.#table.set(name, number)
+  set(name: string, count: number | undefined): Promise<void> {
+    return count === undefined ? this.#table.delete(name) : this.#table.set(name, count)
   }
 
   /**
@@ -96,7 +96,7 @@ export class Overrides {
 }
 
 /** Returns the names of the services and pools that have `scale` on this node. */
-export function listScaledNames({
+export function listScaledServicesAndPools({
   services,
   balancer,
 }: {

@@ -59,7 +59,7 @@ test('a pool skips the scaling rule only after it has been idle at its minimum f
   expect(scaler.skipIdleSecond(1)).toBe(false)
   run(scaler, 40, { ready: 1 })
   expect([scaler.skipIdleSecond(1), scaler.skipIdleSecond(0)]).toEqual([true, false])
-  scaler.raiseTo(3)
+  scaler.raiseReplicasTo(3)
   expect(scaler.skipIdleSecond(1)).toBe(false)
 })
 

@@ -106,7 +106,8 @@ export class PoolScaler {
    * @param numbers the replica counts, keyed by member name
    */
   adoptReplicaCounts(numbers: ReadonlyMap<string, number>): void {
-    for (const [member, number] of numbers) if (!this.#adoptedMembers.has(member)) this.raiseTo(number)
+    for (const [member, number] of numbers)
+      if (!this.#adoptedMembers.has(member)) this.raiseReplicasTo(number)
     this.#adoptedMembers = new Set([...this.#adoptedMembers, ...numbers.keys()])
   }
 
@@ -121,7 +122,7 @@ export class PoolScaler {
    */
   scaleUpFromZero(): boolean {
     if (this.#recommendation?.wanted !== 0 || this.pool.max === 0) return false
-    this.raiseTo(1)
+    this.raiseReplicasTo(1)
     // The waiting request hasn't been counted as traffic yet.
     this.#recommendation = { ...this.#recommendation, reason: { code: 'woken' } }
     this.#wokenAt = this.#seconds
@@ -199,9 +200,9 @@ export class PoolScaler {
    * Raises the desired replica count to at least `replicas`, as if the traffic had just needed that
    * many.
    */
-  raiseTo(replicas: number): void {
+  raiseReplicasTo(replicas: number): void {
     const wanted = Math.min(replicas, this.pool.max)
-    this.#rule.raiseTo(wanted)
+    this.#rule.raiseReplicasTo(wanted)
     if (this.#recommendation !== undefined && wanted > this.#recommendation.wanted)
       this.#recommendation = { ...this.#recommendation, wanted, reason: { code: 'traffic' } }
   }

@@ -60,7 +60,7 @@ class Site {
       ...settings,
     }
     this.#ages = Array<number>(replicas).fill(1_000)
-    this.rule.raiseTo(replicas)
+    this.rule.raiseReplicasTo(replicas)
   }
 
   /** Simulates `seconds`, and returns the desired replica count for each second. */
@@ -301,7 +301,7 @@ describe('with min: 0', () => {
 
   test('occasional errors do not keep the replica count at an old peak', () => {
     const rule = new ScalingRule()
-    rule.raiseTo(10)
+    rule.raiseReplicasTo(10)
     expect(run(rule, 700, index => (index % 100 === 0 ? { arrived: 1, failed: 1 } : {})).at(-1)).toBe(1)
   })
 
@@ -313,7 +313,7 @@ describe('with min: 0', () => {
 
   test('replicas that are busy with WebSockets are kept even though no requests arrive', () => {
     const rule = new ScalingRule()
-    rule.raiseTo(8)
+    rule.raiseReplicasTo(8)
     expect(run(rule, 1_800, () => ({ tunnels: 5_000, ready: 8, cpu: 6 })).at(-1)).toBe(7)
   })
 })

@@ -155,7 +155,7 @@ export class ScalingRule {
    * Raises the desired replica count to at least `replicas`, as if the traffic had just needed that
    * many.
    */
-  raiseTo(replicas: number): void {
+  raiseReplicasTo(replicas: number): void {
     this.#peaks.add(replicas)
     this.#wanted = Math.max(this.#wanted, replicas)
   }
@@ -182,9 +182,9 @@ export class ScalingRule {
     if (isMeasured && !isOverloaded && !isFailing && !isDeploying)
       this.#updateRequestCost(sample, second)
     if (isDeploying || (!isStrained && !isOverloaded && !isFailing)) this.#trial = undefined
-    else if (isStrained) this.#continueTrial(mean, this.#countEffectiveReplicas(second))
+    else if (isStrained) this.#trackWhetherScalingHelps(mean, this.#countEffectiveReplicas(second))
 
-    const need = this.#computeNeed(mean, second, settings, isFull)
+    const need = this.#computeNeededReplicas(mean, second, settings, isFull)
     const reachable = Math.min(
       need,
       Math.max(RISE.always, RISE.timesMax * this.#countEffectiveReplicas(second), this.#wanted),
@@ -244,7 +244,7 @@ export class ScalingRule {
     this.#cost.good += good - this.#cost.good / COST_SECONDS
   }
 
-  #continueTrial(mean: Sample, ready: number): void {
+  #trackWhetherScalingHelps(mean: Sample, ready: number): void {
     const last = this.#trial
     const hasGrown = last !== undefined && mean.ready >= TRIAL.gainMin * last.ready
     const hasHelped = hasGrown && mean.good > mean.arrived / 2 && mean.good >= TRIAL.gainMin * last.good
@@ -255,7 +255,7 @@ export class ScalingRule {
     this.#trial = trial
   }
 
-  #computeNeedFromCost(mean: Sample, second: PoolSecond, { concurrency }: RuleSettings): number {
+  #computeNeedFromRequestCost(mean: Sample, second: PoolSecond, { concurrency }: RuleSettings): number {
     // Subtract the failed requests, because clients may retry them, and retries aren't additional
     // demand.
     const rate = Math.max(0, mean.arrived - mean.failed)
@@ -273,8 +273,13 @@ export class ScalingRule {
     )
   }
 
-  #computeNeed(mean: Sample, second: PoolSecond, settings: RuleSettings, isFull: boolean): number {
-    const byCost = this.#computeNeedFromCost(mean, second, settings)
+  #computeNeededReplicas(
+    mean: Sample,
+    second: PoolSecond,
+    settings: RuleSettings,
+    isFull: boolean,
+  ): number {
+    const byCost = this.#computeNeedFromRequestCost(mean, second, settings)
     // The replicas can handle at least their current throughput, which gives an upper bound for how
     // many are needed. The bound matters in light traffic, where `byCost` is too high because it mostly
     // measures the replicas' idle load.

@@ -16,9 +16,9 @@ import type { NodeTags } from '../../host/announce/index.ts'
 import { AwaitedPools } from '../../balancer/drain/index.ts'
 import { type Balancer, type BalancerStatus, type ServerStatus } from '../../balancer/haproxy/index.ts'
 import {
-  addTally,
+  addRequestTotals,
   type CountsExchange,
-  emptyTally,
+  emptyRequestTotals,
   type Metrics,
   NO_REQUESTS,
   type Sample,
@@ -36,7 +36,7 @@ import type { ScalingAlert } from './sentences.ts'
 
 interface ScalingDeps {
   readonly metrics: Pick<Metrics, 'onSample'>
-  readonly counts: Pick<CountsExchange, 'loads' | 'refreshFromOthers' | 'latestFromOthers'>
+  readonly counts: Pick<CountsExchange, 'loads' | 'refreshFromOtherBalancers' | 'latestFromOthers'>
   readonly clock: Clock
   readonly log: Log
   readonly serf: Pick<Serf, 'members' | 'local' | 'onChange'>
@@ -85,7 +85,7 @@ export class Scaling {
     scope.defer(deps.onSettings(() => scaling.#updateScalers()))
     scope.defer(
       deps.balancer.onRequestQueued(pool => {
-        if (scaling.#scalers.get(pool)?.scaleUpFromZero() === true) scaling.#announceDemands()
+        if (scaling.#scalers.get(pool)?.scaleUpFromZero() === true) scaling.#announceDesiredReplicas()
       }),
     )
     scaling.#updateScalers()
@@ -116,9 +116,9 @@ export class Scaling {
    * Keeps at least this many replicas of a pool for the `down_after` period, as if the traffic had just
    * needed them. Use it so that replicas that are already running aren't stopped right away.
    */
-  raiseTo(pool: string, replicas: number): void {
-    this.#scalers.get(pool)?.raiseTo(replicas)
-    this.#announceDemands()
+  raiseReplicasTo(pool: string, replicas: number): void {
+    this.#scalers.get(pool)?.raiseReplicasTo(replicas)
+    this.#announceDesiredReplicas()
   }
 
   alerts(): ScalingAlert[] {
@@ -140,7 +140,7 @@ export class Scaling {
       scaler.forgetMembersExcept(new Set(members.map(({ name }) => name)))
       scaler.adoptReplicaCounts(this.#readAnnouncedCounts(pool, members))
     }
-    this.#announceDemands()
+    this.#announceDesiredReplicas()
   }
 
   /**
@@ -185,7 +185,7 @@ export class Scaling {
     }
     counts.loads = localCounts
     if (localCounts.size === 0) return this.#markStartingPools()
-    await counts.refreshFromOthers(false, 'scale')
+    await counts.refreshFromOtherBalancers(false, 'scale')
     if (this.#scalers.size === 0) return // the agent stopped in the meantime
     let statuses: BalancerStatus['pools'] | undefined
     const allowed = listOtherBalancers(serf)
@@ -202,16 +202,19 @@ export class Scaling {
       const isIdle =
         !isDeploying && ![ours, theirs].some(each => each && (hasTraffic(each) || each.queued > 0))
       if (!isIdle || !scaler.skipIdleSecond(ready))
-        scaler.step(addTally({ ...emptyTally(), ...ours }, theirs ?? emptyTally()), {
-          ready,
-          isDeploying,
-          running: countRunningServers(
-            (statuses ??= balancer.status().pools).find(pool => pool.name === name)?.servers ?? [],
-          ),
-        })
+        scaler.step(
+          addRequestTotals({ ...emptyRequestTotals(), ...ours }, theirs ?? emptyRequestTotals()),
+          {
+            ready,
+            isDeploying,
+            running: countRunningServers(
+              (statuses ??= balancer.status().pools).find(pool => pool.name === name)?.servers ?? [],
+            ),
+          },
+        )
       this.#askHostsForUsage(scaler)
     }
-    this.#announceDemands()
+    this.#announceDesiredReplicas()
   }
 
   #askHostsForUsage(scaler: PoolScaler): void {
@@ -231,7 +234,7 @@ export class Scaling {
     balancer.setStartingPools([...waking, ...awaited])
   }
 
-  #announceDemands(): void {
+  #announceDesiredReplicas(): void {
     this.#markStartingPools()
     const demands = this.demands()
     const json = JSON.stringify(

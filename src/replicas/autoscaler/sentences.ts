@@ -167,11 +167,11 @@ export const SCALE_REASONS: Sentences<ScaleReason> = {
   'scale-asleep': 'There were no recent requests; the next request starts a replica',
   'scale-unwatched': 'No load balancer is measuring its traffic, so the replica count stays the same',
   'scale-wanted': ({ balancers }) => say`The replica count follows the traffic on ${balancers}`,
-  'scale-traffic': needText,
-  'scale-min': traffic => say`${needText(traffic)}; keeping the minimum`,
-  'scale-max': traffic => say`${needText(traffic)}, which is above the maximum`,
+  'scale-traffic': neededReplicasText,
+  'scale-min': traffic => say`${neededReplicasText(traffic)}; keeping the minimum`,
+  'scale-max': traffic => say`${neededReplicasText(traffic)}, which is above the maximum`,
   'scale-earlier-peak': ({ agoMs, fallsInMs, ...traffic }) =>
-    say`${needText(traffic)}. More replicas were needed ${age(agoMs)} ago; scaling down ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
+    say`${neededReplicasText(traffic)}. More replicas were needed ${age(agoMs)} ago; scaling down ${typeof fallsInMs === 'number' && fallsInMs < 1_000 ? 'now' : say`in ${age(fallsInMs)}`}`,
   'scale-failing': 'Not scaling down, because most requests are failing',
   'scale-deploy': 'Not scaling down, because a deploy is in progress',
   'scale-no-help': 'Not scaling up any further, because adding replicas did not increase throughput',
@@ -183,7 +183,7 @@ export const toSentence = createSentenceFormatter<ScaleReason>({ code: { ...SCAL
  * Describes what the traffic needs, for example `140 requests/s would need 4.6 replicas`. The need is
  * rounded up, so that 4.02 is shown as 4.1 and explains why there are five replicas.
  */
-function needText({ requestsPerSecond: rate, need }: TrafficNeed): string {
+function neededReplicasText({ requestsPerSecond: rate, need }: TrafficNeed): string {
   if (rate === 0) return 'There are no requests'
   if (!Number.isFinite(rate) || !Number.isFinite(need)) return 'The amount of traffic is unknown'
   const rounded = rate < 10 ? Math.max(0.1, Math.round(rate * 10) / 10) : Math.round(rate)

@@ -14,7 +14,7 @@ export {
   byNewest,
   type ListedCopy,
   originalIdOf,
-  mergeCopies,
+  mergeSnapshotCopies,
   type ListedSnapshot,
   shortIdOf,
   SNAPSHOT_COLUMNS,

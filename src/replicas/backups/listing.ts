@@ -27,7 +27,7 @@ const SHORT_ID_LENGTH = 8
  * that claims to be a copy but doesn't match the original gets a separate entry.
  * @param places The snapshot locations, most trusted first. Each snapshot's copies keep that order.
  */
-export function mergeCopies(places: readonly SnapshotSource[]): ListedSnapshot[] {
+export function mergeSnapshotCopies(places: readonly SnapshotSource[]): ListedSnapshot[] {
   const listed = new Map<string, ListedSnapshot>()
   for (const { host, isOffsite, snapshots } of places)
     for (const snapshot of snapshots) {

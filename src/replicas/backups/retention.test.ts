@@ -4,10 +4,10 @@ import {
   findExpiredSnapshots,
   computeMinFreeBytes,
   type Store,
-  pruneToBudget,
+  pruneToDiskBudget,
   DEFAULT_RETENTION,
 } from './retention.ts'
-import { DAY_MS, HOUR_MS, isDue, isLate } from './rules.ts'
+import { DAY_MS, HOUR_MS, isTaskDue, isBackupLate } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
 const DISK = 1_000
@@ -50,7 +50,11 @@ async function month(
       const [bytes = 0, last] = [sizes[index]?.(atMs / DAY_MS), store.snapshots[0]]
       await store.forget(findExpiredSnapshots(DEFAULT_RETENTION, store.snapshots))
       const others = stores.filter(each => each !== store)
-      await pruneToBudget({ read: () => store, forget: expired => store.forget(expired) }, others, DISK)
+      await pruneToDiskBudget(
+        { read: () => store, forget: expired => store.forget(expired) },
+        others,
+        DISK,
+      )
       expect(store.snapshots[0]).toBe(last)
       if (disk().freeBytes - bytes < computeMinFreeBytes(disk())) store.skipped++
       else {
@@ -127,6 +131,6 @@ test.for([
   ['a daily backup runs at night', 1_000, 0, DAY_MS, 3 * HOUR_MS],
 ] as const)('%s', ([, durationMs, failures, intervalMs, pauseMs]) => {
   const last = { startMs: DAY_MS, durationMs, failures, bytes: 0 }
-  expect([-1, 0].map(ms => isDue(last, intervalMs, DAY_MS + pauseMs + ms))).toEqual([false, true])
-  expect([pauseMs, 3 * DAY_MS].map(ms => isLate(0, intervalMs, last, ms))).toEqual([false, true])
+  expect([-1, 0].map(ms => isTaskDue(last, intervalMs, DAY_MS + pauseMs + ms))).toEqual([false, true])
+  expect([pauseMs, 3 * DAY_MS].map(ms => isBackupLate(0, intervalMs, last, ms))).toEqual([false, true])
 })

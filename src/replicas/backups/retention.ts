@@ -81,7 +81,7 @@ export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapsho
  * applications' backups are.
  * @param others The backups of the other applications on this host.
  */
-export async function pruneToBudget(
+export async function pruneToDiskBudget(
   backups: { read(): Store; forget(snapshots: readonly Snapshot[]): Promise<void> },
   others: readonly Store[],
   diskBytes: number,

@@ -53,7 +53,7 @@ export function resolveBackupIntervalMs(
  * Returns true if a backup task should run now. A failed task is retried with exponential backoff, and
  * a slow task runs less often.
  */
-export function isDue(last: Run | undefined, intervalMs: number, nowMs: number): boolean {
+export function isTaskDue(last: Run | undefined, intervalMs: number, nowMs: number): boolean {
   if (last === undefined || nowMs < last.startMs) return true
   const { startMs, durationMs, failures } = last
   const usualMs = intervalMs === DAY_MS ? DAY_MS - ((startMs - NIGHT_MS) % DAY_MS) : intervalMs
@@ -70,7 +70,7 @@ export function isDue(last: Run | undefined, intervalMs: number, nowMs: number):
  * @param sinceMs The time of the last backup or, if there is none, the earliest time at which one could
  *   have been made.
  */
-export function isLate(
+export function isBackupLate(
   sinceMs: number,
   intervalMs: number,
   last: Run | undefined,

@@ -89,7 +89,7 @@ export const Snapshot = z.object({
   id: SnapshotId,
   /**
    * The volume's name. For files that were written outside the volumes, this is the name that
-   * `toWrittenVolumeName` returns.
+   * `toWrittenFilesVolumeName` returns.
    */
   volume: text.max(4_096),
   /** The address of the volume's host. */

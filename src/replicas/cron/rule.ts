@@ -98,7 +98,7 @@ export function decideRun(
   const delayMs =
     Math.min(TURNS_MAX, order.includes(self) ? order.indexOf(self) : order.length) * TURN_MS
   let settledMs = Math.max(current.settledMs, last?.startMs ?? 0)
-  let fault = chooseNewerFault(current.fault, last)
+  let fault = chooseLatestFailure(current.fault, last)
   let dueMs = nextAfter(settledMs)
   const skip = (kind: FailedOrMissedRun['kind'], untilMs: number) => {
     if (dueMs === undefined || dueMs > untilMs || dueMs + delayMs > wallMs) return
@@ -108,7 +108,9 @@ export function decideRun(
   }
   skip(
     'overlap',
-    findRunningHost(view, current) === undefined ? Math.min(wallMs, last?.endMs ?? 0) : wallMs,
+    findHostWithRunInProgress(view, current) === undefined
+      ? Math.min(wallMs, last?.endMs ?? 0)
+      : wallMs,
   )
   skip('missed', wallMs - LATE.maxMs)
   if (fault !== undefined && fault.atMs <= (last?.successMs ?? -1)) fault = undefined
@@ -159,7 +161,10 @@ export function findRunToPublish(
  * Returns the name of an alive host that has a run in progress, if any. Checks both the members'
  * records and the shared state, because either can arrive first.
  */
-export function findRunningHost(view: ScheduleView, memory: ScheduleState): string | undefined {
+export function findHostWithRunInProgress(
+  view: ScheduleView,
+  memory: ScheduleState,
+): string | undefined {
   if (memory.running !== undefined) return view.self
   const last = findLastRun(view, memory)
   if (last?.state === 'running') return last.host
@@ -178,7 +183,7 @@ export function findFaultToRaise(
   const { self, wallMs, hosts } = view
   const others = hosts.filter(({ name, isAlive }) => isAlive && name !== self)
   if (memory === undefined && others.length > 0) return undefined
-  const fault = memory ? memory.fault : chooseNewerFault(undefined, findLastRun(view))
+  const fault = memory ? memory.fault : chooseLatestFailure(undefined, findLastRun(view))
   // If the host where the run failed is alive, let that host raise the alert, because only that host
   // has the run's output.
   if (fault !== undefined) return others.some(({ name }) => name === fault.host) ? undefined : fault
@@ -198,7 +203,7 @@ export function findNextRunMs({ self, hosts }: ScheduleView): number | undefined
 }
 
 /** Returns a fault for `run` if the run failed after the `known` fault. Otherwise, returns `known`. */
-export function chooseNewerFault(
+export function chooseLatestFailure(
   known: FailedOrMissedRun | undefined,
   run: RunReport | undefined,
 ): FailedOrMissedRun | undefined {

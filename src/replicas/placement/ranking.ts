@@ -60,7 +60,7 @@ export function distributeStarts(
   hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
-  return distribute(hosts, count, ({ name, local, otherLoad }) => ({
+  return distributeReplicas(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
       Number(local.isUnstable),
       local.serving + local.starting + local.failed,
@@ -85,7 +85,7 @@ export function distributeDrains(
   hosts: readonly PlacementHost[],
   count: number,
 ): Map<string, number> {
-  const dealt = distribute(hosts, count, ({ name, local, otherLoad }) => ({
+  const dealt = distributeReplicas(hosts, count, ({ name, local, otherLoad }) => ({
     key: [
       -2 * computeEvictionRank(local) - Number(local.isUnstable),
       -local.serving,
@@ -155,7 +155,7 @@ interface RankEntry {
   readonly limit: number
 }
 
-function distribute(
+function distributeReplicas(
   hosts: readonly PlacementHost[],
   count: number,
   rankHost: (host: PlacementHost) => RankEntry,
@@ -167,7 +167,7 @@ function distribute(
     .filter(place => place.limit > 0)
     .sort((a, b) => (a.name < b.name ? -1 : 1)) // Break ties between equal hashes by name.
   for (let left = count; left > 0 && places.length > 0; left--) {
-    const first = places.reduce((best, place) => (isBefore(place, best) ? place : best))
+    const first = places.reduce((best, place) => (ranksBefore(place, best) ? place : best))
     dealt.set(first.name, (dealt.get(first.name) ?? 0) + 1)
     first.key[1]++
     if (dealt.get(first.name) === first.limit) places.splice(places.indexOf(first), 1)
@@ -175,7 +175,7 @@ function distribute(
   return dealt
 }
 
-function isBefore({ key: a }: RankEntry, { key: b }: RankEntry): boolean {
+function ranksBefore({ key: a }: RankEntry, { key: b }: RankEntry): boolean {
   return (a[0] - b[0] || a[1] - b[1] || a[2] - b[2] || a[3] - b[3]) < 0
 }
 

@@ -47,7 +47,7 @@ export class Shortage {
     // host has stopped responding, because probing that host has already caused a similar delay.
     const isUrgent = countServingOrStarting(hosts) === 0 || view.liveness.isLost(this.#lostHost ?? '')
     if (!isUrgent && !pass.hasReached(this.#sinceMs + START_DELAY_MS)) return 0
-    return this.#distributeAndMonitor(view).get(view.self.name) ?? 0
+    return this.#assignReplicasAndMonitorHosts(view).get(view.self.name) ?? 0
   }
 
   determineCause({ hosts, desired }: PlacementView): ReplicaCause {
@@ -69,7 +69,7 @@ export class Shortage {
    * Distributes the missing replicas over the hosts. A chosen host that doesn't start its replica is
    * probed, and eventually skipped.
    */
-  #distributeAndMonitor(view: PlacementView): Map<string, number> {
+  #assignReplicasAndMonitorHosts(view: PlacementView): Map<string, number> {
     const { hosts, self, liveness, pass } = view
     for (const name of this.#passedOver)
       if (!hosts.some(host => host.name === name)) this.#passedOver.delete(name)

@@ -35,7 +35,7 @@ export class AutomaticRollback {
   constructor(services: readonly string[], deps: RollbackDeps) {
     this.services = services
     this.#deps = deps
-    void this.#watch()
+    void this.#watchRollouts()
   }
 
   get isWatching(): boolean {
@@ -67,7 +67,7 @@ export class AutomaticRollback {
     return report
   }
 
-  async #watch(): Promise<void> {
+  async #watchRollouts(): Promise<void> {
     while (this.#isWatching) {
       await sleep(this.#deps.clock, POLL_MS)
       if (!this.#isWatching) return

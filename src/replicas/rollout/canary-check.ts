@@ -129,7 +129,10 @@ export class CanaryCheck {
     await this.#waitForBalancer()
     for (const domain of this.#domains) {
       const page = buildRootRequest(domain)
-      this.#oldStatuses.set(urlOf(page), this.#send(this.#chooseServer(domain.oldPool, 'old'), page))
+      this.#oldStatuses.set(
+        urlOf(page),
+        this.#sendTestRequest(this.#chooseServer(domain.oldPool, 'old'), page),
+      )
     }
     const limit = { clock, signal, timeoutMs: OLD_RESPONSE_MS, timeoutError: () => new Error('late') }
     // This only rejects on a timeout or an abort. `#compareOldAndNew` can still use a response that arrives
@@ -286,7 +289,7 @@ export class CanaryCheck {
       const { pool = '', version } = servers.get(visit.server) ?? {}
       if (version === 'new') {
         this.#rates.get(pool)?.add('new', visit)
-        this.#replay(pool, visit)
+        this.#replayFailedRequest(pool, visit)
       } else if (version === 'old') {
         const replacementPools = this.#domains
           .filter(({ oldPool }) => oldPool === pool)
@@ -300,7 +303,7 @@ export class CanaryCheck {
    * Replays a client's failed GET request against a new and an old server in the background, to find
    * out whether the new release caused the error. Does nothing if no old server is available.
    */
-  #replay(pool: string, visit: Visit): void {
+  #replayFailedRequest(pool: string, visit: Visit): void {
     const { host, path, visitor } = visit
     if (path === undefined || this.#replayed.has(urlOf(visit))) return
     const perClient = [...this.#replayed.values()].filter(each => each === visitor)
@@ -343,10 +346,11 @@ export class CanaryCheck {
     const isLast = this.#hosts.every(({ servers }) => servers !== 'not-begun')
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {
-      const status = await this.#send(this.#chooseServer(pool, version), page)
+      const status = await this.#sendTestRequest(this.#chooseServer(pool, version), page)
       if (status === undefined || !isError({ status })) return { status }
       const old = version === 'old' && oldPool === pool ? undefined : this.#chooseServer(oldPool, 'old')
-      const oldStatus = (await this.#send(old, page)) ?? (await this.#oldStatuses.get(urlOf(page)))
+      const oldStatus =
+        (await this.#sendTestRequest(old, page)) ?? (await this.#oldStatuses.get(urlOf(page)))
       if (oldStatus === undefined || oldStatus >= 500 || round === ROUNDS) return { status, oldStatus }
     }
   }
@@ -367,7 +371,7 @@ export class CanaryCheck {
    * @returns The HTTP status, or undefined if the request couldn't be sent, which says nothing about
    *   the release.
    */
-  async #send(server: Server | undefined, page: TestRequest): Promise<number | undefined> {
+  async #sendTestRequest(server: Server | undefined, page: TestRequest): Promise<number | undefined> {
     if (server === undefined) return undefined
     const { hosts, signal } = this.#deps
     const request = { pool: server.pool, address: server.address, ...page }

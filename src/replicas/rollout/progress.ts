@@ -59,7 +59,7 @@ export class ProgressReporter implements Disposable {
       this.#nodes.map(async node => {
         const isLate = this.#late.has(node)
         this.#late.add(node)
-        const sending = this.#send(node)
+        const sending = this.#sendProgress(node)
         if (!isLate) await Promise.race([sending, this.#pause(SEND_TIMEOUT_MS)])
       }),
     )
@@ -71,12 +71,12 @@ export class ProgressReporter implements Disposable {
 
   async #sendPeriodically(node: string): Promise<void> {
     while (!this.#ended.signal.aborted) {
-      await this.#send(node)
+      await this.#sendProgress(node)
       await this.#pause(REPORT_EVERY_MS)
     }
   }
 
-  async #send(node: string): Promise<void> {
+  async #sendProgress(node: string): Promise<void> {
     if (this.#progress === undefined) return
     const { hosts, log, reported } = this.#deps
     const progress = { ...this.#progress, stoppedBy: this.stoppedBy }

@@ -72,10 +72,10 @@ export class DeployRecord {
 
   /**
    * Waits up to `waitMs` for the next change. Returns immediately if the deploy has finished or already
-   * has more than `after` events.
+   * has more than `seenEventCount` events.
    */
-  async waitForChange(after: number, waitMs: number, clock: Clock): Promise<void> {
-    if (this.#count > after || this.#state.end !== undefined) return
+  async waitForChange(seenEventCount: number, waitMs: number, clock: Clock): Promise<void> {
+    if (this.#count > seenEventCount || this.#state.end !== undefined) return
     await new Promise<void>(resolve => {
       const wake = () => {
         timer.cancel()

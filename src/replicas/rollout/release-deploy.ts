@@ -174,14 +174,15 @@ export class ReleaseDeploy {
    */
   async #runStages(): Promise<void> {
     for (const host of this.#hosts) await this.#openLease(host)
-    await this.#advance(this.#hosts, 'prepared')
+    await this.#advanceToStage(this.#hosts, 'prepared')
     await this.#runPreDeployCommands()
     await this.#startCanaryCheck()
     let trials: Promise<unknown> | undefined
     for (const { hosts, stage } of this.#planSwitchOrder()) {
       const seenBefore = this.#seenRunning.size
-      await this.#advance(hosts, stage)
-      if (stage === 'workers') trials = Promise.all(hosts.map(host => this.#finishWorkerTrials(host)))
+      await this.#advanceToStage(hosts, stage)
+      if (stage === 'workers')
+        trials = Promise.all(hosts.map(host => this.#waitForWorkerTrialPeriods(host)))
       await this.#canaryCheck?.testDomains()
       // Don't run a separate canary check for workers, because the servers' canary check covers them
       // too. Workers only get their own check if no server has changed.
@@ -198,7 +199,7 @@ export class ReleaseDeploy {
             `${toShortName(name)} could not be tested, because contact with ${host.node} was lost`,
           )
     this.#hasPassedCanary = true
-    await this.#advance(this.#hosts, 'all')
+    await this.#advanceToStage(this.#hosts, 'all')
     await this.#canaryCheck?.testDomains()
     await this.#moveDomains()
     await Promise.all(this.#hosts.map(host => this.#waitForServices(host, listChangedServices(host))))
@@ -215,7 +216,7 @@ export class ReleaseDeploy {
    * continues after the first half of that period, so this runs in the background. A failure aborts the
    * deploy immediately.
    */
-  async #finishWorkerTrials(host: Host): Promise<void> {
+  async #waitForWorkerTrialPeriods(host: Host): Promise<void> {
     await this.#waitForServices(host, this.#listServicesToTest(host, 'all'), { isHalfEnough: false })
     if (host.loss.signal.aborted) this.#fail(`${host.node}: ${describeLostContact(host)}`)
   }
@@ -288,7 +289,7 @@ export class ReleaseDeploy {
    * Advances the hosts to a stage, and waits until their changed services work.
    * @throws If the deploy has failed or was stopped.
    */
-  async #advance(hosts: readonly Host[], stage: Group['stage']): Promise<void> {
+  async #advanceToStage(hosts: readonly Host[], stage: Group['stage']): Promise<void> {
     const { record, reporter } = this.#deps
     await reporter.report(
       summarizeProgress(
@@ -382,7 +383,7 @@ export class ReleaseDeploy {
       )
     const pools = this.#hosts.flatMap(movesOn)
     if (pools.length === 0) return
-    await this.#advance(
+    await this.#advanceToStage(
       this.#hosts.filter(host => movesOn(host).length > 0),
       'domains',
     )

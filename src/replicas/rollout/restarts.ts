@@ -10,7 +10,7 @@ import { type Rollout, toSentence } from './sentences.ts'
 interface RestartsDeps {
   readonly serf: Pick<Serf, 'local' | 'members'>
   readonly supervisor: Supervisor
-  readonly scheduler: Pick<Scheduler, 'localReplicasOf' | 'getTrialState'>
+  readonly scheduler: Pick<Scheduler, 'localReplicasOf' | 'getDeployTestState'>
 }
 
 interface Pull {
@@ -35,7 +35,7 @@ export class Restarts {
 
   /** Pulls the image in the background. Call it whenever the service's replicas are restarted. */
   restart(template: ServiceSpec): void {
-    void this.#pull(template)
+    void this.#pullImage(template)
   }
 
   /**
@@ -43,10 +43,10 @@ export class Restarts {
    * supervisor gets the new settings.
    * @param changed the names of the new and changed services
    */
-  configure(next: readonly ServiceSpec[], changed: readonly string[]): void {
+  pullChangedImages(next: readonly ServiceSpec[], changed: readonly string[]): void {
     for (const service of this.#pulls.keys())
       if (!next.some(({ name }) => name === service)) this.#pulls.delete(service)
-    for (const template of next) if (changed.includes(template.name)) void this.#pull(template)
+    for (const template of next) if (changed.includes(template.name)) void this.#pullImage(template)
   }
 
   /**
@@ -69,7 +69,7 @@ export class Restarts {
     if (localReplicas?.isOutdated === true && isSettled)
       return report('done', { code: 'rollout-outdated', application: getApplicationPrefix(service) })
     if (scale === undefined) return undefined
-    const trial = scheduler.getTrialState(service)
+    const trial = scheduler.getDeployTestState(service)
     const placing = report('running', { code: 'rollout-placing' })
     const isShort =
       localReplicas === undefined ||
@@ -82,7 +82,7 @@ export class Restarts {
     return isShort ? placing : report('done', { code: 'rollout-no-replica' })
   }
 
-  async #pull(template: ServiceSpec): Promise<void> {
+  async #pullImage(template: ServiceSpec): Promise<void> {
     const { supervisor } = this.#deps
     const { name, image, pull_policy, scale } = template
     this.#pulls.delete(name)

@@ -37,7 +37,7 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
     const state = why.code === 'rollout-done' ? 'done' : 'running'
     return { service: name, state, sentence: toSentence(why), why, output: [], ...more }
   }
-  if (successor === undefined) return reportOldInstances(deps, report)
+  if (successor === undefined) return reportWhatOldInstancesAwait(deps, report)
   const finalReport = reportFailureOrExit(name, successor)
   if (finalReport !== undefined) return finalReport
   const { state, reason, spec, since } = successor
@@ -66,7 +66,7 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
 }
 
 /** Reports what the old instances are waiting for, while there is no new instance yet. */
-function reportOldInstances(
+function reportWhatOldInstancesAwait(
   { alert, instances, course }: RolloutDeps,
   report: BuildReport,
 ): RolloutReport {

@@ -43,7 +43,7 @@ export const DEPLOY_ROUTES = {
       service: params.text, // The application's name.
       id: params.optionalText, // Defaults to the application's newest deploy.
       after, // If omitted, no events are returned.
-      wait: params.waitTime(WAIT_MS_MAX), // How long to wait for a change. Requires `after`.
+      wait: params.waitTimeSchema(WAIT_MS_MAX), // How long to wait for a change. Requires `after`.
     }),
     response: async () => (await responses()).DeployReport,
     responseBytesMax: 2 * MIB,

@@ -2,7 +2,11 @@ import * as z from 'zod'
 import { createNetworkMatcher } from '../../base/tools/index.ts'
 import { networks } from '../../base/tools/schema.ts'
 import type { SharedState, Table } from '../../cluster/state/index.ts'
-import { listAliveBalancers, getLocalReplicas, withoutServices } from '../../cluster/tags/index.ts'
+import {
+  listAliveBalancers,
+  getLocalReplicas,
+  withoutRefusedServices,
+} from '../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../gossip/serf/index.ts'
 
 type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
@@ -61,7 +65,7 @@ export class AllowedMembers implements Cluster {
     return members.map(member => {
       const refuses = (pool = '') => limits.get(pool)?.(member.ip) === false
       const isRefused = (pool = '', service = '') => [pool, poolOf(service, pool)].some(refuses)
-      return withoutServices(member, isRefused)
+      return withoutRefusedServices(member, isRefused)
     })
   }
 

@@ -45,7 +45,7 @@ export function replaceOutliers(deps: OutlierDeps, scope: Scope): void {
   const run = async () => {
     isRunning = true
     for (let named = listReportedOutliers(deps); named.length > 0; named = listReportedOutliers(deps)) {
-      await Promise.all(named.map(status => replaceIfConfirmed(status, deps)))
+      await Promise.all(named.map(status => replaceIfConfirmedOutlier(status, deps)))
       await sleep(clock, ASK_PAUSE_MS, abort.signal)
     }
   }
@@ -84,7 +84,7 @@ function listReportedOutliers({ serf, supervisor }: OutlierDeps): ServiceStatus[
     )
 }
 
-async function replaceIfConfirmed(
+async function replaceIfConfirmedOutlier(
   { state, spec, instance, endpoint }: ServiceStatus,
   deps: OutlierDeps,
 ) {

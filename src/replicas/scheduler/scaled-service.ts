@@ -127,7 +127,7 @@ export class ScaledService {
    * if a deploy would test it but the operator has scaled it to 0. The deploy respects that, because a
    * worker may have been stopped to prevent damage.
    */
-  getTrialState(override: number | undefined): 'on' | 'off' | undefined {
+  getDeployTestState(override: number | undefined): 'on' | 'off' | undefined {
     if (!this.#deps.applications.isTesting(this.name)) return undefined
     return (override ?? this.template.scale.max) === 0 ? 'off' : 'on'
   }
@@ -180,7 +180,7 @@ export class ScaledService {
       min: scale.min,
       max: scale.max,
       override,
-      keepsOne: this.getTrialState(override) === 'on',
+      keepsOne: this.getDeployTestState(override) === 'on',
       startMsMax: this.startMsMax,
       replicas,
       ...capacity,
@@ -239,7 +239,10 @@ function listAlivePeerReplicas(peers: readonly Peer[], service: string): LocalRe
  * Returns true while this host is serving replicas that other hosts will replace. Returns false if no
  * replica is left, or if no other host can take them over.
  */
-export function isHandingOver(own: LocalReplicas, others: readonly LocalReplicas[]): boolean {
+export function isAwaitingReplacementReplicas(
+  own: LocalReplicas,
+  others: readonly LocalReplicas[],
+): boolean {
   // A host in backoff after failed starts announces no capacity, but it still starts a replica if no
   // other host can.
   const isLastResort = ({ unschedulable, failed }: LocalReplicas) =>

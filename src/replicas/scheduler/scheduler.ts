@@ -34,7 +34,7 @@ import type { HostMemory, Problem } from './capacity.ts'
 import { RecordWait } from './record-wait.ts'
 import { SavedReplicas } from './saved.ts'
 import {
-  isHandingOver,
+  isAwaitingReplacementReplicas,
   ScaledService,
   listUndrainedPeerReplicas,
   type Template,
@@ -106,7 +106,7 @@ const FIRST_MEASURE_MS = 2_000
  * Announces the replicas that are still running from the previous agent, so that this node's first
  * gossip message includes them.
  */
-export function announceFirstReplicas(supervisor: Supervisor, tags: NodeTags): void {
+export function announceAdoptedReplicas(supervisor: Supervisor, tags: NodeTags): void {
   const locals = listScaledTemplates(supervisor).map(({ name, pool, scale: { min, max } }) => {
     const running = supervisor.replicasOf(name).filter(({ state }) => state === 'ready')
     const serving = new Set(running.map(status => status.name)).size
@@ -232,8 +232,8 @@ export class Scheduler {
    * Returns `on` if a deploy is testing the service on this host, and undefined if not. Returns `off`
    * if a deploy would test the service but the operator has scaled it to 0.
    */
-  getTrialState(service: string): 'on' | 'off' | undefined {
-    return this.#services.get(service)?.getTrialState(this.#deps.overrides.get(service))
+  getDeployTestState(service: string): 'on' | 'off' | undefined {
+    return this.#services.get(service)?.getDeployTestState(this.#deps.overrides.get(service))
   }
 
   /**
@@ -244,14 +244,16 @@ export class Scheduler {
    * - the service's `ready.timeout` has passed,
    * - `signal` is aborted.
    */
-  async handOver(signal: AbortSignal): Promise<void> {
+  async moveReplicasToOtherHosts(signal: AbortSignal): Promise<void> {
     const { clock, log } = this.#deps
     this.#isLeaving = true
     this.#pass()
     const startedMs = clock.nowMs()
     const waiting = () =>
       [...this.#services.values()].filter(
-        service => this.#isHandingOver(service.name) && clock.nowMs() < startedMs + service.startMsMax,
+        service =>
+          this.#isAwaitingReplacementReplicas(service.name) &&
+          clock.nowMs() < startedMs + service.startMsMax,
       )
     const isOver = () => signal.aborted || this.#isStopped || waiting().length === 0
     if (isOver()) return
@@ -282,12 +284,12 @@ export class Scheduler {
 
   #tick(): void {
     const nowMs = this.#deps.clock.nowMs()
-    if (this.#isWoken || nowMs >= this.#idleUntilMs || this.#hasSlept()) return this.#pass()
+    if (this.#isWoken || nowMs >= this.#idleUntilMs || this.#wasHostSuspended()) return this.#pass()
     this.#awakeAtMs = nowMs
     this.#timer.schedule(Math.min(this.#idleUntilMs, nowMs + PASS_MS))
   }
 
-  #hasSlept(): boolean {
+  #wasHostSuspended(): boolean {
     return this.#awakeAtMs !== undefined && this.#deps.clock.nowMs() - this.#awakeAtMs > SLEEP_MS
   }
 
@@ -329,7 +331,7 @@ export class Scheduler {
     )
     tags.setEntries('replicas', this.#locals)
     this.#freeCapacityIfNeeded()
-    this.#allowRemovingIfSafe()
+    this.#letRemovedServicesStopIfSafe()
     this.#save()
     this.#awakeAtMs = this.#services.size === 0 ? undefined : clock.nowMs()
     this.#pauseEndMs = clock.nowMs() + Math.min(PASS_MS, PAUSE_FACTOR * (clock.nowMs() - startMs))
@@ -387,7 +389,7 @@ export class Scheduler {
     // This host only counts as cut off if at least two other members have failed. If just one has,
     // there is no way to tell whether that member or this host lost its connection.
     const isAlone = count('alive') === 0 && count('failed') > 1
-    if (this.#hasSlept() || (this.#isAlone && !isAlone))
+    if (this.#wasHostSuspended() || (this.#isAlone && !isAlone))
       this.#placement.resetAfterAbsence(clock.nowMs())
     this.#isAlone = isAlone
     if (peers.length > 0)
@@ -399,7 +401,7 @@ export class Scheduler {
     const { serf, tags, memory, overrides, joinsOthers } = this.#deps
     const peers = this.#peers
     const services = [...this.#services.values()]
-    const balancer = toBalancerAnnouncement(tags.announcer())
+    const balancer = toBalancerAnnouncement(tags.asSeenByOthers())
     const others = peers.flatMap(peer => (peer.status === 'alive' ? (peer.balancer ?? []) : []))
     const { usedBytes, totalBytes } = memory.now()
     const facts = {
@@ -491,9 +493,12 @@ export class Scheduler {
     return local && Promise.resolve(local)
   }
 
-  #isHandingOver(service: string): boolean {
+  #isAwaitingReplacementReplicas(service: string): boolean {
     const own = this.#locals.get(service)
-    return own !== undefined && isHandingOver(own, listUndrainedPeerReplicas(this.#peers, service))
+    return (
+      own !== undefined &&
+      isAwaitingReplacementReplicas(own, listUndrainedPeerReplicas(this.#peers, service))
+    )
   }
 
   /**
@@ -525,7 +530,7 @@ export class Scheduler {
     }
   }
 
-  #allowRemovingIfSafe(): void {
+  #letRemovedServicesStopIfSafe(): void {
     const services = [...this.#services.values()]
     for (const service of services) {
       const locals = [
@@ -538,7 +543,7 @@ export class Scheduler {
         this.#placed.add(service)
     }
     const isSafe = (service: ScaledService) =>
-      service.isRemoved ? !this.#isHandingOver(service.name) : this.#placed.has(service)
+      service.isRemoved ? !this.#isAwaitingReplacementReplicas(service.name) : this.#placed.has(service)
     if (services.every(isSafe)) this.#deps.supervisor.allowStoppingRemovedServices()
   }
 

@@ -56,10 +56,12 @@ export async function startSandbox(
   if (options.ownHaproxy !== undefined) sandbox.installHaproxy(options.ownHaproxy)
   const balancer = sandbox.startBalancer(options.template)
   for (let i = 0; i < options.servers; i++) await sandbox.addServer()
-  if (options.plainServer === true) await sandbox.addPlainServer()
+  if (options.plainServer === true) await sandbox.addUnsupervisedServer()
   const agents = [balancer, ...sandbox.servers.map(server => server.agent)]
   try {
-    await withDeadline(clock, START_MS_MAX, signal, ended => waitUntilAllServe(sandbox, clock, ended))
+    await withDeadline(clock, START_MS_MAX, signal, ended =>
+      waitUntilAllServersRespond(sandbox, clock, ended),
+    )
   } catch (cause) {
     signal.throwIfAborted()
     for (const { name } of agents) say(`Log of ${name}:\n${sandbox.readLogTail(name)}`)
@@ -97,7 +99,11 @@ export async function createSandbox(
  * Sends requests to the site until every server has responded, and then waits for the API of the load
  * balancer's agent.
  */
-async function waitUntilAllServe(sandbox: Sandbox, clock: Clock, signal: AbortSignal): Promise<void> {
+async function waitUntilAllServersRespond(
+  sandbox: Sandbox,
+  clock: Clock,
+  signal: AbortSignal,
+): Promise<void> {
   const missing = new Set(sandbox.servers.map(server => server.name))
   while (missing.size > 0) {
     const name = await get(sandbox.site, signal).then(

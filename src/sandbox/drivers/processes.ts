@@ -13,7 +13,7 @@ export async function waitUntilGone(
   clock: Clock,
   identities: readonly ProcessIdentity[],
 ): Promise<void> {
-  while (identities.some(identity => isAlive(identity) || hasThreads(identity.pid)))
+  while (identities.some(identity => isAlive(identity) || hasOtherThreads(identity.pid)))
     await sleep(clock, 2)
   await sleep(clock, SOCKET_CLOSE_DELAY_MS)
 }
@@ -22,7 +22,7 @@ export async function waitUntilGone(
  * Returns true if the process still has other threads. They can keep its sockets open while the main
  * thread is already a zombie.
  */
-function hasThreads(pid: number): boolean {
+function hasOtherThreads(pid: number): boolean {
   try {
     return readdirSync(`/proc/${pid}/task`).length > 1
   } catch {

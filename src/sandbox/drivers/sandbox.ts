@@ -184,21 +184,25 @@ export class Sandbox implements AsyncDisposable {
    * Starts another server that its agent doesn't supervise. The server is announced only through the
    * agent's tags, as it would be with HashiCorp's Serf.
    */
-  async addPlainServer(): Promise<SandboxServer> {
+  async addUnsupervisedServer(): Promise<SandboxServer> {
     const { host, name } = await this.#allocateServerHost()
-    const plain = this.#run(`${name}-web`, [process.execPath, WEBAPP], this.#webEnv(name, host))
-    const node = { tags: this.#plainTags(1) }
+    const plain = this.#startProgram(
+      `${name}-web`,
+      [process.execPath, WEBAPP],
+      this.#webEnv(name, host),
+    )
+    const node = { tags: this.#unsupervisedServerTags(1) }
     const agent = this.#startAgent(name, host, { node })
     return this.#registerServer({ name, host, agent, plain })
   }
 
   /**
-   * Changes the `weight` tag of a server that was added with `addPlainServer`. Rewrites the agent's
+   * Changes the `weight` tag of a server that was added with `addUnsupervisedServer`. Rewrites the agent's
    * configuration and sends SIGHUP.
    */
   changeWeight(server: SandboxServer, weight: number): void {
     this.#updateAgentConfig(server.agent, config => {
-      config.node = { ...config.node, tags: this.#plainTags(weight) }
+      config.node = { ...config.node, tags: this.#unsupervisedServerTags(weight) }
     })
   }
 
@@ -400,7 +404,7 @@ export class Sandbox implements AsyncDisposable {
    * Returns the IDs of the POST requests that the sample applications executed. An ID appears once for
    * each execution.
    */
-  readExecutedIds(): string[] {
+  readExecutedRequestIds(): string[] {
     return readdirSync(this.directory)
       .filter(name => name.endsWith('.ledger'))
       .flatMap(name => readFileSync(join(this.directory, name), 'utf8').split('\n').filter(Boolean))
@@ -449,7 +453,7 @@ export class Sandbox implements AsyncDisposable {
       ip: this.ip(host),
       directory,
       socket,
-      process: this.#run(name, command, env),
+      process: this.#startProgram(name, command, env),
       status,
     }
   }
@@ -458,7 +462,7 @@ export class Sandbox implements AsyncDisposable {
    * Starts a program in the sandbox. `setsid` keeps Ctrl-C from reaching the program, and `nice` resets
    * the raised priority that it would inherit from the load generator.
    */
-  #run(name: string, command: readonly string[], env: Record<string, string>): ChildProgram {
+  #startProgram(name: string, command: readonly string[], env: Record<string, string>): ChildProgram {
     const detached = ['nice', '-n', `${0 - getPriority()}`, 'setsid', ...command]
     const child = new ChildProgram(
       detached,
@@ -489,7 +493,7 @@ export class Sandbox implements AsyncDisposable {
    * Returns the tags that announce a web server in the same way as on a host that runs HashiCorp's
    * Serf.
    */
-  #plainTags(weight: number): Record<string, string> {
+  #unsupervisedServerTags(weight: number): Record<string, string> {
     return { role: 'backend', port: String(this.ports.web), weight: String(weight) }
   }
 

@@ -55,7 +55,7 @@ test('each load balancer is drained, stopped and started again, and no connectio
     await Promise.all([load.stop(), transfers.stop()])
 
     const executed = tier.executed()
-    load.reconcile(executed)
+    load.reconcileWithLedgers(executed)
     const stats = load.stats()
     expect(listFailureReasons(stats), JSON.stringify(stats.failures)).toEqual([])
     expect(transfers.ended.filter(({ error }) => error !== undefined)).toEqual([])

@@ -25,7 +25,7 @@ test('renaming a service with data under load, next to another service, loses no
 
   const rows = linesOf(join(fleet.agent(2).directory, 's/apps/shop/data/rows'))
   expect(rows).not.toEqual([])
-  expect(load.reconcile(rows)).toMatchObject({ doubled: [], unexecuted: [] })
+  expect(load.reconcileWithLedgers(rows)).toMatchObject({ doubled: [], unexecuted: [] })
   const { lost, failures } = load.stats()
   expect({ lost, first: failures[0] }).toEqual({ lost: 0, first: undefined })
 })

@@ -237,7 +237,9 @@ test('plan and apply correctly describe a scaled service that is new, changed or
     edit(host, ({ web }) => ({ web: { ...web, environment: { A: 'b' } } }))
   expect(await tier.ask(idle, 'plan')).toContain('web: no replica runs here; future replicas')
   expect(await tier.ask(idle, 'apply')).toContain('web: no replica is currently running on this host')
-  expect(await tier.ask(busy, 'apply')).toMatch(/the new instance starts first[^]*web: ready, and in rotation/)
+  expect(await tier.ask(busy, 'apply')).toMatch(
+    /the new instance starts first[^]*web: ready, and in rotation/,
+  )
   await until(async () => !(await pidsOn(busy)).includes(before[0] as number))
 
   edit(idle, () => ({ worker: { command: 'sleep 600', scale: 2 } }))

@@ -19,7 +19,7 @@ import {
   decodeMessage,
   encodeMessage,
   Keyring,
-  openPacket,
+  decryptAndUnpackPacket,
   type PacketMessage,
   sealPacket,
 } from '../../../src/gossip/memberlist/index.ts'
@@ -113,7 +113,9 @@ export class HostileMember implements AsyncDisposable {
     const { ip, port } = this.#config.address
     this.#socket.on('error', () => undefined)
     this.#socket.on('message', (packet, from) => {
-      for (const message of openPacket(packet, { keyring: this.#keyring }).map(decodeMessage))
+      for (const message of decryptAndUnpackPacket(packet, { keyring: this.#keyring }).map(
+        decodeMessage,
+      ))
         if (message.type === 'ping')
           this.send(
             { ip: from.address, port: from.port },

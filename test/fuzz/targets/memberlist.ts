@@ -4,7 +4,7 @@ import {
   decodeMessage,
   encodeMessage,
   Keyring,
-  openPacket,
+  decryptAndUnpackPacket,
   PACKET_BYTES_MAX,
   PacketRefusedError,
   PROFILES,
@@ -104,7 +104,7 @@ function packets(framing: Framing): Target {
       return isRead(
         () =>
           packets.flatMap(packet => {
-            const parts = openPacket(packet, { keyring })
+            const parts = decryptAndUnpackPacket(packet, { keyring })
             return parts.map(part => decodeMessage(part))
           }),
         messages => {
@@ -179,7 +179,7 @@ const swim = target<Framed>({
     let nowMs = 0
     return (_, bytes) => {
       let parts: Uint8Array[] = []
-      const accepted = isRead(() => (parts = openPacket(bytes, {})))
+      const accepted = isRead(() => (parts = decryptAndUnpackPacket(bytes, {})))
       nowMs += 7
       const effects = core.receive(accepted ? parts : [bytes], { ip: '10.0.0.9', port: 7946 }, nowMs)
       effects.push(...core.tick(nowMs))

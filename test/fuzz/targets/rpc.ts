@@ -75,7 +75,7 @@ const backend: RpcBackend = {
       yield { kind: 'response', from: 'web-1', payload: text('1.5') } as const
     })(),
   coordinate: () => ({ vec: [0, 0, 0, 0, 0, 0, 0, 0], error: 1.5, adjustment: 0, height: 1e-5 }),
-  keys: async () => ({
+  runKeyOperation: async () => ({
     error: '',
     keys: { 'EBESExQVFhcYGRobHB0eHw==': 2 },
     messages: {},
@@ -175,7 +175,7 @@ const CALLS: Readonly<Record<string, (client: RpcClient) => Promise<unknown>>> =
   filtered: client => client.members({ status: 'alive' }),
   join: client => client.join(['10.0.0.2']),
   stats: client => client.stats(),
-  keys: client => client.keys('list'),
+  keys: client => client.runKeyOperation('list'),
   event: client => client.sendUserEvent('deploy', text('v2')),
   tags: client => client.updateTags({ role: 'db' }),
   leave: client => client.leave(),

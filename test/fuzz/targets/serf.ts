@@ -325,7 +325,7 @@ const snapshots = target({
         JSON.stringify([record.clocks, [...record.nodes]]),
       text,
     )
-    return skipped === 0 && !Snapshot.isForeign(text)
+    return skipped === 0 && !Snapshot.isUnrelatedFile(text)
   },
 })
 

@@ -121,7 +121,7 @@ export class Host {
     this.agent = { application, inCluster, clock }
     const pass = () => {
       for (const host of alive()) if (host.agent) numbers.set(host, host.saved.complete[0]?.number ?? 0)
-      application.pass().catch(() => undefined)
+      application.runPass().catch(() => undefined)
       clock.after(1_000, pass)
     }
     clock.after(0, pass)

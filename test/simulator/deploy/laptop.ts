@@ -2,14 +2,14 @@
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
 import { runReleaseSwitch } from '../../../src/deploy/drivers/switch.ts'
 import { type HostCallContext, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
-import { planSwitch, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
+import { planReleaseSwitch, type SwitchMember } from '../../../src/deploy/plan/switch.ts'
 import { APP, type Host, type Job, keyOf, type Fleet, releaseOf } from './host.ts'
 
 const SILENT: Output = {
   wording: { application: APP, file: '', fileOption: '', manual: '' },
   say() {},
   progress() {},
-  safe: text => text,
+  sanitize: text => text,
   remark() {},
 }
 
@@ -40,7 +40,7 @@ export class Laptop {
       for (let tries = 0; tries < 3; tries++) {
         await this.#store(hosts)
         const members = await Promise.all(hosts.map(host => this.#memberOf(host)))
-        const input = planSwitch(members, offer, () => releaseOf(id))
+        const input = planReleaseSwitch(members, offer, () => releaseOf(id))
         const outcome = input === undefined ? 'unchanged' : await runReleaseSwitch(input, pace, work)
         if (outcome !== 'overtaken') return outcome
       }

@@ -14,7 +14,7 @@ const CPU_PERIOD_SECONDS = 5
 export function musterScaler({ slots }: Application, first: number): Scaler {
   const settings = { ...LIMITS, downAfterMs: DOWN_AFTER_MS, concurrency: slots > 1 ? slots : undefined }
   const rules = [new ScalingRule(), new ScalingRule()]
-  for (const rule of rules) rule.raiseTo(first)
+  for (const rule of rules) rule.raiseReplicasTo(first)
   let earlier: readonly Readonly<Counts>[] = []
   let cpu: number | undefined
   let wanted = first

@@ -81,7 +81,7 @@ export class CertificateFiles {
    */
   async createInitialFiles(log: Log): Promise<void> {
     await writes.run(async () => {
-      await moveAsideUnless(async path => (await stat(path)).isDirectory(), this.#directory, log)
+      await moveAsideIfDamaged(async path => (await stat(path)).isDirectory(), this.#directory, log)
       // Move an empty or malformed secret aside, because anyone could derive the account key from an
       // empty secret.
       await readOrMoveAside(this.#secretPath, text => SECRET.exec(text) ?? undefined, log)
@@ -172,7 +172,7 @@ export class CertificateFiles {
    * Returns the secret of the account that ordered the certificates, or undefined if none is saved.
    * @throws The operating system's error.
    */
-  readSecret(): Promise<string | undefined> {
+  readAccountSecret(): Promise<string | undefined> {
     return readText(this.#secretPath)
   }
 
@@ -219,7 +219,7 @@ export class CertificateFiles {
 
   async #replace(path: string, text: string): Promise<void> {
     await makeDirectory(this.#directory, 0o700)
-    await moveAsideUnless(async () => !(await stat(path)).isDirectory(), path)
+    await moveAsideIfDamaged(async () => !(await stat(path)).isDirectory(), path)
     await writeFileAtomic(path, text, 0o600)
   }
 }
@@ -257,7 +257,7 @@ function readChangeStamp(path: string): Promise<string> {
 async function readOrMoveAside<T>(path: string, parse: (text: string) => T | undefined, log: Log) {
   const text = await readText(path)
   const parsed = text === undefined ? undefined : parse(text)
-  if (parsed === undefined) await moveAsideUnless(async () => false, path, log)
+  if (parsed === undefined) await moveAsideIfDamaged(async () => false, path, log)
   return parsed
 }
 
@@ -275,7 +275,7 @@ function createJsonParser<T>(schema: z.ZodType<T>): (text: string) => T | undefi
  * Renames `path` to `PATH.damaged` if it exists and `isGood` rejects it. Never throws, because the next
  * write will report any problem.
  */
-async function moveAsideUnless(isGood: (path: string) => Promise<boolean>, path: string, log?: Log) {
+async function moveAsideIfDamaged(isGood: (path: string) => Promise<boolean>, path: string, log?: Log) {
   try {
     await lstat(path)
     if (await isGood(path)) return

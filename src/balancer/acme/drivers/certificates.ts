@@ -222,11 +222,11 @@ export class Certificates {
         new HostState(host, directory, clock.wallMs(), certificate, attempt),
     )
     for (const state of added) this.#states.set(state.host, state)
-    if (added.some(state => state.isDue(clock.wallMs()))) {
+    if (added.some(state => state.needsNewCertificate(clock.wallMs()))) {
       await beforeAsking?.()
       await this.#copyFromOtherBalancers(ca)
     }
-    const { problem } = await this.#save()
+    const { problem } = await this.#saveAccountAndCertificates()
     if (problem === undefined) for (const state of added) state.active = state.certificate
   }
 
@@ -293,7 +293,7 @@ export class Certificates {
    * Returns the `sharedState` to send to the load balancer at `ip`. The first time that address reads a
    * certificate and its private key, this is recorded in the event log.
    */
-  shareWith(ip: string, known: readonly string[]): AcmeState {
+  shareStateWithBalancer(ip: string, known: readonly string[]): AcmeState {
     const shared = this.sharedState(new Set(known))
     for (const { host, pem } of shared.hosts) {
       const certificate = pem === undefined ? undefined : this.#states.get(host)?.certificate
@@ -344,7 +344,7 @@ export class Certificates {
       const orderedBy =
         this.#ordering?.host === host ? node : others.find(({ ordering }) => ordering === host)?.name
       const problem = orderedBy === undefined ? this.#findProblemToReport(state) : undefined
-      const isPending = state.isDue(nowMs) || certificate !== state.certificate
+      const isPending = state.needsNewCertificate(nowMs) || certificate !== state.certificate
       const isNew = state.isAwaitingFirstCertificate(nowMs, this.#lastCertificateMs)
       return { host, certificate, isPending, isNew, balancers, orderedBy, problem }
     })
@@ -366,13 +366,13 @@ export class Certificates {
    * order duplicate certificates.
    */
   silentBalancers(): readonly string[] {
-    return this.#hosts.length === 0 || this.#isWaitingForResponse() ? [] : this.#silent
+    return this.#hosts.length === 0 || this.#isWaitingForOtherBalancers() ? [] : this.#silent
   }
 
   #findProblemToReport(state: HostState): CertificateStatus['problem'] {
     const { node, clock } = this.#deps
     if (this.#localProblem !== undefined) return { ...this.#localProblem, by: node }
-    if (!state.isDue(clock.wallMs())) return undefined
+    if (!state.needsNewCertificate(clock.wallMs())) return undefined
     const problem = state.problem(node)
     const wait = this.#waits.get(state.host)
     const untilMs = Math.max(state.nextOrderMs(node), wait?.untilMs ?? 0)
@@ -392,17 +392,17 @@ export class Certificates {
     const { clock } = this.#deps
     await this.#copyFromOtherBalancers()
     if (signal.aborted) return
-    const { account, problem: diskProblem } = await this.#save()
+    const { account, problem: diskProblem } = await this.#saveAccountAndCertificates()
     const haproxyProblem = account && (await this.#loadIntoHaproxy(account, updateHaproxy))
     this.#setLocalProblem(haproxyProblem ?? diskProblem)
     if (account === undefined || diskProblem !== undefined) return
     const queue = this.#wantedStates()
-      .filter(state => state.isDue(clock.wallMs()))
+      .filter(state => state.needsNewCertificate(clock.wallMs()))
       .sort(byUrgency)
     if (queue.length > 0) this.#suffixes ??= await import('tldts')
     if (signal.aborted) return
     this.#waits = this.#limits.predictWaits(
-      queue.map(state => this.#toApplicant(state)),
+      queue.map(state => this.#toCertificateCandidate(state)),
       clock.wallMs(),
     )
     const next = queue.find(state => this.#isOrderDue(state))
@@ -414,12 +414,12 @@ export class Certificates {
     if (this.#ordering?.isLikelyToFail && !next.isLikelyToFail && next.host !== this.#ordering.host)
       this.#ordering.stop.abort()
     if (this.#ordering !== undefined || !this.#mayOrder(next)) return
-    this.#ordering = { ...this.#toApplicant(next), stop: new AbortController() }
+    this.#ordering = { ...this.#toCertificateCandidate(next), stop: new AbortController() }
     this.#ordering.done = this.#orderUnlessAnotherDoes(next, account, this.#ordering.stop.signal)
     this.#changedAtMs = clock.nowMs()
   }
 
-  #toApplicant({ host, isRenewal, isLikelyToFail }: HostState): CertificateCandidate {
+  #toCertificateCandidate({ host, isRenewal, isLikelyToFail }: HostState): CertificateCandidate {
     const name = host.replace(/^\*\./, '')
     const domain = this.#suffixes?.getDomain(name, { allowPrivateDomains: true }) ?? name
     return { host, domain, isRenewal, isLikelyToFail }
@@ -457,7 +457,7 @@ export class Certificates {
         this.#states.get(shared.host)?.mergeAttempt(shared, aheadMs)
       }
       this.#limits.merge(other.limits, aheadMs)
-      this.#updateLastKnown(other, aheadMs)
+      this.#rememberOtherBalancerState(other, aheadMs)
     }
     this.#others = others
     this.#seenCertificateIds = [...others.values()].flatMap(({ hosts }) =>
@@ -476,7 +476,7 @@ export class Certificates {
   }
 
   /** Stores another load balancer's clock offset and certificate expiry times in `#lastKnown`. */
-  #updateLastKnown({ node, hosts }: AcmeState, aheadMs: number): void {
+  #rememberOtherBalancerState({ node, hosts }: AcmeState, aheadMs: number): void {
     const ends = hosts.flatMap(({ host, active }) => {
       const { certificate, active: own } = this.#states.get(host) ?? {}
       const same = [certificate, own].find(
@@ -556,7 +556,10 @@ export class Certificates {
    * Saves the certificates, the account, the order attempts and the rate limit state to disk, if they
    * changed. A failure is returned as `problem` instead of being thrown, and the next pass tries again.
    */
-  async #save(): Promise<{ account?: AcmeAccount | undefined; problem?: OrderProblem }> {
+  async #saveAccountAndCertificates(): Promise<{
+    account?: AcmeAccount | undefined
+    problem?: OrderProblem
+  }> {
     const { files } = this.#deps
     const states = [...this.#states.values()]
     let account: AcmeAccount | undefined
@@ -566,7 +569,7 @@ export class Certificates {
         await files.forgetChangedFiles()
         await files.createInitialFiles(this.#deps.log)
       }
-      const saved = await files.readSecret()
+      const saved = await files.readAccountSecret()
       const known = this.#sharedSecret() ?? saved
       const secret = known ?? randomBytes(32).toString('base64')
       // Save a newly generated secret before using it, because the account that is derived from it
@@ -681,7 +684,7 @@ export class Certificates {
     const { host, certificate: replaces } = state
     const settings = this.#settings
     const limits = this.#limits
-    const applicant = this.#toApplicant(state)
+    const applicant = this.#toCertificateCandidate(state)
     const attempt = state.beginAttempt(node, clock.wallMs())
     const onOrder = async (order: OrderAttempt['order']) => {
       attempt.order = order
@@ -741,13 +744,14 @@ export class Certificates {
     const isOtherOrdering = [...this.#others.values()].some(({ ordering }) =>
       this.#states.has(ordering ?? ''),
     )
-    return !this.#isWaitingForResponse() && !isOtherOrdering && this.#isOrderDue(state)
+    return !this.#isWaitingForOtherBalancers() && !isOtherOrdering && this.#isOrderDue(state)
   }
 
   #isOrderDue(state: HostState): boolean {
     if (!this.#isDueAndPastBackoff(state) || state.selfCheckAtMs === undefined) return false
     return (
-      this.#limits.findLongestWait(this.#toApplicant(state), this.#deps.clock.wallMs()) === undefined
+      this.#limits.findLongestWait(this.#toCertificateCandidate(state), this.#deps.clock.wallMs()) ===
+      undefined
     )
   }
 
@@ -757,10 +761,10 @@ export class Certificates {
    */
   #isDueAndPastBackoff(state: HostState): boolean {
     const { clock, node } = this.#deps
-    return state.isDue(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
+    return state.needsNewCertificate(clock.wallMs()) && state.nextOrderMs(node) <= clock.wallMs()
   }
 
-  #isWaitingForResponse(): boolean {
+  #isWaitingForOtherBalancers(): boolean {
     const sinceMs = this.#haveAllResponded ? undefined : this.#silentSinceMs
     return sinceMs !== undefined && this.#deps.clock.nowMs() - sinceMs < SILENCE_MS_MAX
   }

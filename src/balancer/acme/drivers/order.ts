@@ -84,7 +84,7 @@ export async function orderCertificate(
   )
   const clientOf = ({ key }: AcmeAccount) => new acme.Client({ directoryUrl, accountKey: key })
   const { host, account, formerAccount } = request
-  if (formerAccount) await unlessRefused(withdrawAuthorizations(clientOf(formerAccount), host))
+  if (formerAccount) await undefinedIfRefused(withdrawAuthorizations(clientOf(formerAccount), host))
   return await new Ordering(clientOf(account), request, { ...deps, authorityMs }, signal).run()
 }
 
@@ -158,7 +158,7 @@ class Ordering {
     const contact = email === undefined ? {} : { contact: [`mailto:${email}`] }
     // Look for an existing account first. For an existing account, `acme-client` would send
     // `termsOfServiceAgreed` as an update, which Pebble (the ACME test server) refuses.
-    const account = await unlessRefused(
+    const account = await undefinedIfRefused(
       this.#client.createAccount({ onlyReturnExisting: true, ...contact }),
     )
     if (account === undefined)
@@ -183,7 +183,7 @@ class Ordering {
     if (earlier === undefined) return undefined
     // The lookup can be refused if the certificate authority has forgotten the order, or if a new
     // balancer key changed the account.
-    const order = await unlessRefused(this.#client.getOrder({ url: earlier.url } as Order))
+    const order = await undefinedIfRefused(this.#client.getOrder({ url: earlier.url } as Order))
     return order === undefined || order.status === 'invalid' ? undefined : { order, key: earlier.key }
   }
 
@@ -269,7 +269,7 @@ class Ordering {
  * Awaits a request to the certificate authority, and returns undefined if the authority refuses it.
  * @throws Any other error, including a refusal because of a rate limit.
  */
-function unlessRefused<T>(request: Promise<T>): Promise<T | undefined> {
+function undefinedIfRefused<T>(request: Promise<T>): Promise<T | undefined> {
   return request.catch((failure: unknown) => {
     const isRefused = failure instanceof OrderError && failure.problem.code === 'acme-refused'
     if (isRefused && failure.retryAfterMs === undefined) return undefined

@@ -746,10 +746,10 @@ class DeafControl extends HaproxyControl {
 /** Calls `onRead` once, the next time that a plan or a pass reads HAProxy's configuration file. */
 class ReportingControl extends HaproxyControl {
   onRead: (() => void) | undefined
-  override readFile(): Promise<string | undefined> {
+  override readConfigFile(): Promise<string | undefined> {
     this.onRead?.()
     this.onRead = undefined
-    return super.readFile()
+    return super.readConfigFile()
   }
 }
 

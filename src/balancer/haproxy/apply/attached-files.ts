@@ -1,5 +1,9 @@
 import type { Clock } from '../../../base/tools/index.ts'
-import { parseAttachment, readAttachments, readListedCertificates } from '../drivers/config-files.ts'
+import {
+  parseAttachedFile,
+  readAttachedFiles,
+  readListedCertificates,
+} from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import {
   type Attachment,
@@ -7,11 +11,11 @@ import {
   planAttachmentChanges,
   type Attachments,
   listReferences,
-  withDigests,
+  withCertificateDigests,
 } from '../file/attachments.ts'
 import type { ConfigStructure } from '../file/config-structure.ts'
 import {
-  findReplacement,
+  findReplacementCertificate,
   hasExpired,
   replaceExpiredCertificates,
 } from '../file/expired-certificates.ts'
@@ -72,7 +76,8 @@ export class AttachedFiles {
     const { workerPid } = this.#control
     // In the running HAProxy, Muster replaces the user's expired certificates with ACME certificates. A
     // new worker process reads the user's files again, so these replacements are lost.
-    const hasLostReplacements = workerPid !== this.#checkedWorkerPid && this.#hasExpired(this.#loaded)
+    const hasLostReplacements =
+      workerPid !== this.#checkedWorkerPid && this.#hasExpiredCertificate(this.#loaded)
     this.#checkedWorkerPid = workerPid
     const isDue = rereadsFiles || hasLostReplacements || nowMs >= this.#nextCheckMs
     const named = isDue ? listReferences(config) : []
@@ -80,9 +85,11 @@ export class AttachedFiles {
     if (isDue) this.#hasNoFiles = named.length === 0
     if (isDue && named.length === 0) this.#loaded = undefined
     if (named.length === 0) return { attachments: NO_FILES, wantedAttachments: NO_FILES }
-    const loaded = (this.#loaded ??= await this.#withReplacements(await readAttachments(named)))
+    const loaded = (this.#loaded ??= await this.#withExpiredCertificatesReplaced(
+      await readAttachedFiles(named),
+    ))
     const wantedAttachments = rereadsFiles
-      ? await this.#withReplacements(await readAttachments(named))
+      ? await this.#withExpiredCertificatesReplaced(await readAttachedFiles(named))
       : loaded
     const shown = await this.#control.readLoadedAttachments(
       [...wantedAttachments].map(([path, { kind }]) => ({ path, kind })),
@@ -91,14 +98,17 @@ export class AttachedFiles {
     const hidden = [...loaded].filter(
       ([path, { kind }]) => kind === 'other' || wantedAttachments.get(path)?.kind === 'other',
     )
-    return { attachments: new Map([...hidden, ...withDigests(shown, loaded)]), wantedAttachments }
+    return {
+      attachments: new Map([...hidden, ...withCertificateDigests(shown, loaded)]),
+      wantedAttachments,
+    }
   }
 
   /**
    * Records that runtime commands have loaded these files into HAProxy. Pass the `wantedAttachments`
    * that `observe` returned.
    */
-  setLoaded(wantedAttachments: Attachments): void {
+  markLoaded(wantedAttachments: Attachments): void {
     if (wantedAttachments.size > 0) this.#loaded = wantedAttachments // empty if no check was due
   }
 
@@ -115,7 +125,7 @@ export class AttachedFiles {
     const control = this.#control
     const named = listReferences(control.loaded).filter(({ path }) => texts.has(path))
     const wanted = new Map(
-      named.map(({ kind, path }) => [path, parseAttachment(kind, texts.get(path) ?? '')]),
+      named.map(({ kind, path }) => [path, parseAttachedFile(kind, texts.get(path) ?? '')]),
     )
     const { commands, reasons } = planAttachmentChanges(
       await control.readLoadedAttachments(named),
@@ -132,8 +142,8 @@ export class AttachedFiles {
    * Reads the files that `config` refers to, and records their contents as loaded. Call this after a
    * reload.
    */
-  async readLoaded(config: ConfigStructure): Promise<void> {
-    this.#loaded = await readAttachments(listReferences(config))
+  async recordFilesAsLoaded(config: ConfigStructure): Promise<void> {
+    this.#loaded = await readAttachedFiles(listReferences(config))
   }
 
   /**
@@ -148,14 +158,14 @@ export class AttachedFiles {
       const former = known?.get(path)
       return former?.kind === 'certificate' && former.pem === pem
         ? former
-        : parseAttachment('certificate', pem)
+        : parseAttachedFile('certificate', pem)
     }
     const ordered = new Map([...pems].map(([path, pem]) => [path, parse(path, pem)]))
     this.#ordered = ordered
     const nowMs = this.#clock.wallMs()
     const loadedFiles = this.#loaded ?? NO_FILES
     return new Map(
-      [...pems].filter(([path]) => !findReplacement(ordered.get(path), loadedFiles, nowMs)),
+      [...pems].filter(([path]) => !findReplacementCertificate(ordered.get(path), loadedFiles, nowMs)),
     )
   }
 
@@ -166,10 +176,10 @@ export class AttachedFiles {
    * @throws RuntimeSocketError or UnknownReplyError, in which case the next check by `observe` finds
    *   the difference.
    */
-  async replaceExpired(): Promise<AttachmentCommand[]> {
+  async swapOutExpiredCertificates(): Promise<AttachmentCommand[]> {
     const before = this.#loaded
-    if (before === undefined || !this.#hasExpired(before)) return []
-    const wanted = await this.#withReplacements(before)
+    if (before === undefined || !this.#hasExpiredCertificate(before)) return []
+    const wanted = await this.#withExpiredCertificatesReplaced(before)
     this.#loaded = wanted
     const changed = [...wanted].filter(
       ([path, file]) => getCertificatePem(file) !== getCertificatePem(before.get(path)),
@@ -183,16 +193,17 @@ export class AttachedFiles {
     return commands
   }
 
-  async #withReplacements(files: Attachments): Promise<Attachments> {
+  async #withExpiredCertificatesReplaced(files: Attachments): Promise<Attachments> {
     const list = this.#orderedList()
     // An expired certificate can only be replaced if HAProxy accepts the new one as the payload of a
     // runtime command. A reload wouldn't work, because it would read the user's expired file again.
-    if (list === undefined || !this.#control.takesPayload || !this.#hasExpired(files)) return files
+    if (list === undefined || !this.#control.takesPayload || !this.#hasExpiredCertificate(files))
+      return files
     this.#ordered ??= await readListedCertificates(list)
     return replaceExpiredCertificates(files, this.#ordered, this.#clock.wallMs())
   }
 
-  #hasExpired(files = NO_FILES): boolean {
+  #hasExpiredCertificate(files = NO_FILES): boolean {
     const nowMs = this.#clock.wallMs()
     return [...files.values()].some(file => hasExpired(file, nowMs))
   }

@@ -1,7 +1,11 @@
 import { expect, test } from 'vitest'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import { parseStructure } from '../file/config-structure.ts'
-import { ConnectionLimits, lateCheckCommands, type ServerTraffic } from './connection-limits.ts'
+import {
+  ConnectionLimits,
+  commandsToKeepBusyServersUp,
+  type ServerTraffic,
+} from './connection-limits.ts'
 
 /**
  * Simulates a pool with one server. The returned function feeds in one second of traffic, and returns
@@ -115,7 +119,7 @@ test('a late health check is excused only while its server returns good response
   const commandsFor = (responses: number, errors: number, isCheckLate = true) => {
     const backends = [{ backend: 'web', server: 'slot1', isCheckLate }]
     const servers = [{ responses, errors, backends } as unknown as ServerTraffic]
-    return lateCheckCommands({ spanMs: 1_000, servers, pools: new Map() })
+    return commandsToKeepBusyServersUp({ spanMs: 1_000, servers, pools: new Map() })
   }
   expect(commandsFor(9, 1)).toEqual([{ kind: 'health-up', server: 'web/slot1' }])
   expect([commandsFor(0, 0), commandsFor(9, 9), commandsFor(9, 0, false)]).toEqual([[], [], []])

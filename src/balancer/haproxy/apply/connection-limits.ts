@@ -203,7 +203,7 @@ export class ConnectionLimits {
  * clients. Such a server is only busy: a health check needs a new connection, which can wait in a full
  * listen backlog for longer than any timeout, while the server keeps serving its open connections.
  */
-export function lateCheckCommands({ servers }: ConnectionSample): RuntimeCommand[] {
+export function commandsToKeepBusyServersUp({ servers }: ConnectionSample): RuntimeCommand[] {
   return servers
     .flatMap(({ responses, errors, backends }) => (responses > errors ? backends : []))
     .filter(({ isCheckLate }) => isCheckLate)

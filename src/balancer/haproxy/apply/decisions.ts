@@ -178,7 +178,7 @@ export class Decisions {
     for (const [key, server] of observed ?? [])
       if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
     const settingsOf = (pool: string) =>
-      toDetectionSettings(this.#layout.config.pools[pool], this.deployingPools.has(pool))
+      toOutlierDetectionSettings(this.#layout.config.pools[pool], this.deployingPools.has(pool))
     table.outlierDetection.evaluateServers(
       table.all(),
       { traffic, checking },
@@ -222,7 +222,7 @@ export class Decisions {
     this.#observe(observed, pools)
     if (this.#areMembersUnknown) {
       const needsMembers = Object.keys(this.#layout.config.pools).some(
-        pool => !this.table.isFullyListed(pool),
+        pool => !this.table.knowsAllServersOfPool(pool),
       )
       if (this.joinedAtMs === undefined && needsMembers) return undefined
       this.#areMembersUnknown = false
@@ -250,7 +250,7 @@ export class Decisions {
       if (this.#removed.size < REMOVED_MAX) this.#removed.set(server.key, server)
     }
     this.#layout.assignSlots(decided.servers)
-    this.#reportDetections(this.#layout.filterByConfiguredPools(decided.servers), pools)
+    this.#reportOutlierDetections(this.#layout.filterByConfiguredPools(decided.servers), pools)
     this.#updateProbes()
     // Also return the servers that earlier decisions removed, because HAProxy may still have them.
     return { ...decided, removed: [...this.#removed.values()] }
@@ -328,7 +328,7 @@ export class Decisions {
       const slot = `${pool}/${this.#layout.slotOf(server) ?? ''}`
       const inSlot = this.#layout.hasUserTemplate ? undefined : servers.get(slot)
       const isInSlot = inSlot?.ip === ip && inSlot.port === port && inSlot.admin !== 'maint'
-      const key = isInSlot ? slot : (search ??= this.#createKeyFinder(observed))(server)
+      const key = isInSlot ? slot : (search ??= this.#createHaproxyNameFinder(observed))(server)
       const state = isInSlot ? inSlot : servers.get(key)
       if (lines.get(key)?.backup === true) this.backupKeys.add(server.key)
       if (state?.sessions === undefined) return state
@@ -342,7 +342,7 @@ export class Decisions {
    * empty string if there is no match. If a custom template changed or omitted the port, the server is
    * found by its IP address.
    */
-  #createKeyFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
+  #createHaproxyNameFinder({ servers, loaded }: ObservedServers): (server: Server) => string {
     const lines = serverLines(loaded)
     const backends = new Set(loaded.map(({ title }) => /^(?:backend|listen) (\S+)/.exec(title)?.[1]))
     // Skip servers with `track`, because they only mirror the health check results of other servers.
@@ -379,7 +379,7 @@ export class Decisions {
     }
   }
 
-  #reportDetections(servers: readonly Readonly<Server>[], pools?: ReadonlySet<string>): void {
+  #reportOutlierDetections(servers: readonly Readonly<Server>[], pools?: ReadonlySet<string>): void {
     const isDecided = ({ pool }: Detection) => pools?.has(pool) !== false
     const acting = [
       ...this.detections.filter(detection => !isDecided(detection)),
@@ -441,7 +441,7 @@ function chooseProbeAddress(server: Readonly<Server>) {
   return server.liveness === 'failed' ? server.uncheckedAddress : undefined
 }
 
-function toDetectionSettings(
+function toOutlierDetectionSettings(
   settings: PoolSettings | undefined,
   isDeploying: boolean,
 ): DetectionSettings | undefined {

@@ -8,7 +8,7 @@ import { RuntimeSocketError } from '../config/errors.ts'
 const CHECK_SPACING_MS = 2_000
 
 /** Returns true if an error means that no process is listening on HAProxy's socket. */
-export function isNotRunning(failure: unknown): boolean {
+export function isHaproxyNotRunningError(failure: unknown): boolean {
   if (!(failure instanceof RuntimeSocketError)) return false
   const code = (failure.cause as NodeJS.ErrnoException | undefined)?.code
   return code === 'ECONNREFUSED' || code === 'ENOENT'
@@ -48,7 +48,7 @@ export class FileRepair {
   async repair(isStartOverdue: boolean, renderFile: () => string): Promise<string | undefined> {
     const nowMs = this.#clock.nowMs()
     const ownFile = this.#control.fileText
-    const fileOnDisk = await this.#control.readFile()
+    const fileOnDisk = await this.#control.readConfigFile()
     const isEdited = fileOnDisk !== undefined && fileOnDisk !== ownFile
     if ((!isStartOverdue && !isEdited) || nowMs < this.#nextCheckMs) return this.#refusal
     this.#nextCheckMs = nowMs + CHECK_SPACING_MS

@@ -1,4 +1,4 @@
-import { parseAttachment } from '../drivers/config-files.ts'
+import { parseAttachedFile } from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { type AttachmentCommand, planAttachmentChanges } from '../file/attachments.ts'
 
@@ -69,7 +69,7 @@ export class OrderedCertificates {
         continue
       }
       const have = new Map([[path, shown.get(path) ?? NO_CERTIFICATE]])
-      const want = new Map([[path, parseAttachment('certificate', pem)]])
+      const want = new Map([[path, parseAttachedFile('certificate', pem)]])
       const change = planAttachmentChanges(have, want, control.takesPayload)
       if (change.reasons.length > 0) return 'needs-reload'
       if (!shown.has(path)) commands.push({ kind: 'new ssl cert', path })

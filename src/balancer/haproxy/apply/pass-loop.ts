@@ -8,7 +8,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { RuntimeSocketError } from '../config/errors.ts'
-import { FileRepair, isNotRunning } from './file-repair.ts'
+import { FileRepair, isHaproxyNotRunningError } from './file-repair.ts'
 import type { Reconciler } from './reconciler.ts'
 import type { HaproxyProcess } from '../drivers/supervised-process.ts'
 
@@ -107,8 +107,11 @@ export class PassLoop {
       if (this.#abort.signal.aborted) return
       if (this.#failureCount === 0)
         log.warn({ error: messageOf(failure) }, 'updating HAProxy failed; trying again')
-      this.isHaproxyDown = isNotRunning(failure) && this.#failureCount >= FAILURES_UNTIL_DOWN
-      this.lastFailure = await this.#repair(failure).catch((repairFailure: unknown) => repairFailure)
+      this.isHaproxyDown =
+        isHaproxyNotRunningError(failure) && this.#failureCount >= FAILURES_UNTIL_DOWN
+      this.lastFailure = await this.#repairSocketAndConfigFile(failure).catch(
+        (repairFailure: unknown) => repairFailure,
+      )
       this.#isPassRequested = false // the timer starts the next attempt
       this.#wakeIn(backoffMs(RETRY_BACKOFF, this.#failureCount))
       this.#failureCount++
@@ -120,13 +123,13 @@ export class PassLoop {
    * broken.
    * @returns The failure to report.
    */
-  async #repair(failure: unknown): Promise<unknown> {
+  async #repairSocketAndConfigFile(failure: unknown): Promise<unknown> {
     const { control, haproxyProcess, log, reconciler } = this.#deps
     if (!(failure instanceof RuntimeSocketError)) return failure
     const pid = await control.recreateMasterSocket()
     if (pid !== undefined)
       log.warn({ pid }, "HAProxy's master socket was deleted; reloading HAProxy to recreate it")
-    if (!isNotRunning(failure)) return failure
+    if (!isHaproxyNotRunningError(failure)) return failure
     const renderFile = () => reconciler.renderFile()
     const refusal = await this.betweenPasses(() =>
       this.#fileRepair.repair(this.isHaproxyDown, renderFile),

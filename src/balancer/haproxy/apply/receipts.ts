@@ -125,12 +125,12 @@ export class ReceiptLog {
    * Discards the causes that were waiting for a reload. Call this once the reload is done or no longer
    * needed.
    */
-  clearPostponed(): void {
+  clearPostponedCauses(): void {
     this.#postponed = []
   }
 
   /** Returns true if earlier receipts already reported the current state of all these servers. */
-  hasReported({ servers }: Pick<HaproxyChange, 'servers'>): boolean {
+  hasReportedServerStates({ servers }: Pick<HaproxyChange, 'servers'>): boolean {
     return listServerChanges(this.#serversBefore, servers).length === 0
   }
 
@@ -172,7 +172,7 @@ export class ReceiptLog {
       ...this.#serversBefore.filter(server => !isCovered(server)),
       ...change.servers,
     ]
-    if (method === 'reload') this.clearPostponed()
+    if (method === 'reload') this.clearPostponedCauses()
     this.forgetCausesOfDecision()
     this.#onReceipt(receipt)
     return receipt
@@ -193,9 +193,9 @@ export function listServerChanges(
   after: readonly Readonly<Server>[],
   removed: readonly Readonly<Server>[] = [],
 ): ServerChange[] {
-  const oldServers = byKey(before)
-  const newServers = byKey(after)
-  const removedServers = byKey(removed)
+  const oldServers = indexServersByKey(before)
+  const newServers = indexServersByKey(after)
+  const removedServers = indexServersByKey(removed)
   const removals = before
     .filter(({ key }) => !newServers.has(key))
     .map((server): ServerChange => {
@@ -215,7 +215,9 @@ export function listServerChanges(
   return [...removals, ...changes]
 }
 
-function byKey(servers: readonly Readonly<Server>[]): ReadonlyMap<string, Readonly<Server>> {
+function indexServersByKey(
+  servers: readonly Readonly<Server>[],
+): ReadonlyMap<string, Readonly<Server>> {
   return new Map(servers.map(server => [server.key, server]))
 }
 

@@ -23,13 +23,13 @@ import { listStructuralDifferences } from '../file/structural-differences.ts'
 import {
   type HaproxyChange,
   listPlannedCommands,
-  healthDownCommands,
+  buildMarkDownAgainCommands,
   computeChangeId,
-  isSameHaproxy,
+  isHaproxyStateUnchanged,
   formatPlannedCommands,
   type Observation,
   planChange,
-  planForSlots,
+  planSlotUpdates,
   planWithoutReload,
 } from '../plan/change.ts'
 import type { CompiledConfig, ServerLayout } from '../plan/layout.ts'
@@ -37,7 +37,11 @@ import type { ReloadPlan } from '../plan/plan.ts'
 import { type RuntimeCommand, formatCommand } from '../runtime/commands.ts'
 import type { PreviousAgentState } from './adoption.ts'
 import { AttachedFiles } from './attached-files.ts'
-import { ConnectionLimits, lateCheckCommands, type ConnectionSample } from './connection-limits.ts'
+import {
+  ConnectionLimits,
+  commandsToKeepBusyServersUp,
+  type ConnectionSample,
+} from './connection-limits.ts'
 import { type DecisionDeps, Decisions } from './decisions.ts'
 import { Drift } from './drift.ts'
 import { FloodWatch } from './floods.ts'
@@ -208,7 +212,7 @@ export class Reconciler {
     // These calls fail if HAProxy doesn't respond. The errors can be ignored, because a pass reports
     // the problem and the next sample tries again.
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
-    this.#deps.control.send(lateCheckCommands(sample)).catch(() => undefined)
+    this.#deps.control.send(commandsToKeepBusyServersUp(sample)).catch(() => undefined)
     this.#renewAffinity().catch(() => undefined)
     const hasNewDetections = this.decisions.addSample(sample, this.#lastObserved?.servers)
     this.#unblockSilentServers(sample).catch(() => undefined)
@@ -289,7 +293,7 @@ export class Reconciler {
     if (partialPassResultMs !== undefined) this.#nextFullPassMs = fullPassMs
     const nextPassMs =
       partialPassResultMs === undefined
-        ? await this.#runForAllPools(signal)
+        ? await this.#reconcileAllPools(signal)
         : Math.min(partialPassResultMs, fullPassMs)
     this.#followUps = this.commandCount > countBefore ? this.#followUps + 1 : 0
     if (this.#followUps === 0) return nextPassMs
@@ -328,7 +332,7 @@ export class Reconciler {
     // Another pool may have changed while this pass was waiting for HAProxy.
     if ([...decisions.table.changedPools].some(pool => !pools.has(pool))) this.wake()
     await this.#renewAffinity()
-    const plan = planForSlots(observed, decided, layout)
+    const plan = planSlotUpdates(observed, decided, layout)
     if (plan.kind === 'nothing') return decided.recheckAtMs
     const startedAtMs = clock.nowMs()
     this.#lastCompleted = undefined
@@ -349,7 +353,7 @@ export class Reconciler {
     return decided.recheckAtMs
   }
 
-  async #runForAllPools(signal: AbortSignal): Promise<number> {
+  async #reconcileAllPools(signal: AbortSignal): Promise<number> {
     await this.#replaceExpiredCertificates()
     const observed = await this.#observe()
     const previous = this.#lastObserved
@@ -359,7 +363,7 @@ export class Reconciler {
     await this.#sendConnectionLimits(observed)
     this.#hasNewBinary = await this.#deps.control.hasNewBinary()
     const isDue = this.decisions.isDue || this.#hasNewBinary
-    if (this.#isAllApplied && !isDue && isSameHaproxy(previous, observed)) {
+    if (this.#isAllApplied && !isDue && isHaproxyStateUnchanged(previous, observed)) {
       this.#postponeFullPass()
       return NEVER
     }
@@ -431,7 +435,7 @@ export class Reconciler {
     const { control } = this.#deps
     const [{ workerPid, servers }, file] = await Promise.all([
       control.observe(this.decisions.needsStatistics),
-      control.readFile(),
+      control.readConfigFile(),
     ])
     await control.limitOldWorkers(this.layout.config.old_workers.max)
     const { loaded, takesPayload } = control
@@ -479,7 +483,7 @@ export class Reconciler {
     const foreign = { inHaproxy, inFile: this.#wasFileEdited(observed) }
     try {
       // A new worker assumes that every server is UP until its own health checks fail.
-      if (hasNewWorker) await this.#send(healthDownCommands(previous, observed))
+      if (hasNewWorker) await this.#send(buildMarkDownAgainCommands(previous, observed))
       const reviewed = this.drift.review(planned, foreign, this.layout, clock.nowMs())
       const { change, keepsFile, recheckAtMs } = reviewed
       const job = { change, observed, author, signal }
@@ -566,14 +570,14 @@ export class Reconciler {
     const { plan, wanted } = change
     if (plan.kind === 'reload') return this.#reload(job, plan)
     const startedAtMs = this.#deps.clock.nowMs()
-    const hasReceipt = this.#isFileBehind && this.#receipts.hasReported(change)
+    const hasReceipt = this.#isFileBehind && this.#receipts.hasReportedServerStates(change)
     const isFileChanged = !hasReceipt && this.#changesFile(change, observed)
     await this.#send(listPlannedCommands(plan)) // before writing the file, because some servers may be about to stop
     const problem = await this.#writeFile(change.file)
-    this.#deps.control.setLoaded(wanted.config)
-    this.files.setLoaded(wanted.attachments ?? observed.wantedAttachments)
-    this.#markCompleted(change)
-    this.#receipts.clearPostponed()
+    this.#deps.control.setLoadedConfig(wanted.config)
+    this.files.markLoaded(wanted.attachments ?? observed.wantedAttachments)
+    this.#markChangeCompleted(change)
+    this.#receipts.clearPostponedCauses()
     this.problem = problem ?? this.#findLoadedConfigWriteProblem()
     if (plan.kind === 'runtime') {
       const work = { method: 'runtime', commands: formatPlannedCommands(plan) } as const
@@ -596,12 +600,12 @@ export class Reconciler {
     this.#refused = undefined
     this.#lastObserved = { ...observed, workerPid } // so that the next pass expects this worker
     this.#commanded = new Set(observed.servers.keys())
-    await this.files.readLoaded(change.wanted.config)
+    await this.files.recordFilesAsLoaded(change.wanted.config)
     const tookMs = Math.round(clock.nowMs() - startedAtMs)
     log.info({ reasons: plan.reasons, tookMs }, 'haproxy reloaded')
     await this.#send(plan.after)
-    control.setLoaded(change.wanted.config)
-    this.#markCompleted(change)
+    control.setLoadedConfig(change.wanted.config)
+    this.#markChangeCompleted(change)
     this.problem = this.#findLoadedConfigWriteProblem()
     // Errors are ignored, because the reload already succeeded and the next pass checks the new
     // worker's certificates again.
@@ -635,7 +639,7 @@ export class Reconciler {
     this.wake() // the next pass observes the new worker or, after a failure, updates the old worker's servers
   }
 
-  #markCompleted({ text, servers }: HaproxyChange): void {
+  #markChangeCompleted({ text, servers }: HaproxyChange): void {
     this.#lastCompleted = { text, servers }
     this.#isFileBehind = false
     this.decisions.forgetRemoved()
@@ -734,7 +738,10 @@ export class Reconciler {
    * Updates maps or certificates in the running HAProxy, and issues a receipt.
    * @returns false if the change needs a reload
    */
-  async setFiles(texts: ReadonlyMap<string, string>, author: ChangeAuthor): Promise<boolean> {
+  async updateFilesWithoutReload(
+    texts: ReadonlyMap<string, string>,
+    author: ChangeAuthor,
+  ): Promise<boolean> {
     const commands = (await this.files.sendFileContents(texts))?.map(formatCommand)
     this.commandCount += commands?.length ?? 0
     if (commands?.length) this.#receipts.issue(author, { method: 'runtime', commands })
@@ -751,7 +758,8 @@ export class Reconciler {
   ): Promise<'done' | 'partly' | 'needs-reload'> {
     const { acme } = this.layout.config
     if (acme === undefined) return 'done'
-    if (!(await this.setFiles(new Map([[acme.accountMap, accountMap]]), author))) return 'needs-reload'
+    if (!(await this.updateFilesWithoutReload(new Map([[acme.accountMap, accountMap]]), author)))
+      return 'needs-reload'
     const step = await this.#certificates.sendNextBatch(acme.list, this.files.setAcmeCertificates(pems))
     const commands = typeof step === 'string' ? [] : step.map(formatCommand)
     this.commandCount += commands.length
@@ -761,7 +769,7 @@ export class Reconciler {
   }
 
   async #replaceExpiredCertificates(): Promise<void> {
-    const commands = (await this.files.replaceExpired()).map(formatCommand)
+    const commands = (await this.files.swapOutExpiredCertificates()).map(formatCommand)
     this.commandCount += commands.length
     if (commands.length > 0) this.#receipts.issue(EXPIRY, { method: 'runtime', commands })
   }
@@ -838,7 +846,7 @@ export class Reconciler {
     // call to `#decide` below clears.
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY
     const observed = isDown
-      ? { ...NO_HAPROXY, file: await this.#deps.control.readFile() }
+      ? { ...NO_HAPROXY, file: await this.#deps.control.readConfigFile() }
       : await this.#observe(true)
     const decided = isDown
       ? { servers: this.decisions.table.snapshot(), removed: [] }

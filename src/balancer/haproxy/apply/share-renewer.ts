@@ -27,7 +27,7 @@ const PAUSE_MS = 50
 
 interface ShareRenewerDeps {
   readonly clock: Clock
-  readonly control: Pick<HaproxyControl, 'listUsedShares' | 'renewShares'>
+  readonly control: Pick<HaproxyControl, 'listHeavilyUsedClientShares' | 'renewShares'>
 }
 
 export class ShareRenewer {
@@ -54,7 +54,9 @@ export class ShareRenewer {
   ): Promise<void> {
     const isOpen = (pool: string) => Boolean(sample.pools.get(pool)?.open)
     if (![...sample.pools.keys()].some(isOpen)) return
-    const pools = new Set((await this.#deps.control.listUsedShares()).map(({ pool }) => pool))
+    const pools = new Set(
+      (await this.#deps.control.listHeavilyUsedClientShares()).map(({ pool }) => pool),
+    )
     await Promise.all(
       [...pools]
         .filter(isOpen)
@@ -82,7 +84,9 @@ export class ShareRenewer {
       for (;;) {
         const watched = this.#watched.get(pool)
         if (watched === undefined || clock.nowMs() > watched.untilMs) return
-        const shares = (await control.listUsedShares()).filter(share => share.pool === pool)
+        const shares = (await control.listHeavilyUsedClientShares()).filter(
+          share => share.pool === pool,
+        )
         if (shares.length > 0) {
           const { failure } = await probe(watched.target, { timeoutMs: QUICK_RESPONSE_MS, clock })
           if (failure === 'late' || !(await control.renewShares(pool, shares, config.trusted_proxies)))

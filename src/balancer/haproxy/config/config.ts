@@ -221,7 +221,7 @@ export function resolveFrontendName(name: string, { pools }: Pick<BalancerConfig
 export const DASHBOARD_BACKEND = 'muster-dashboard'
 
 /** Returns the path of the socket on which the agent receives requests for `dashboard.host`. */
-export function dashboardPath(config: Pick<BalancerConfig, 'runDir'>): string {
+export function dashboardSocketPath(config: Pick<BalancerConfig, 'runDir'>): string {
   return `${workerSocketDirectory(config)}/dashboard.sock`
 }
 
@@ -252,7 +252,7 @@ export function luaPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
 }
 
 /** Returns the path of the map file that lists the pools in maintenance mode. */
-export function maintenancePath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
+export function maintenanceMapPath({ runDir }: Pick<BalancerConfig, 'runDir'>): string {
   return `${runDir}/maintenance.map`
 }
 
@@ -312,7 +312,7 @@ export const SOCKET_PATH_BYTES_MAX = 96
  * Asserts that HAProxy can create its sockets in `runDir`.
  * @throws BalancerConfigError if `runDir` is too long, or contains a character that HAProxy rejects
  */
-export function assertRunDir({ runDir }: BalancerConfig): void {
+export function assertRunDirUsableForSockets({ runDir }: BalancerConfig): void {
   const { peers } = socketPaths({ runDir }) // the longest path
   if (Buffer.byteLength(peers) > SOCKET_PATH_BYTES_MAX)
     throw new BalancerConfigError(`run_dir: ${peers} is longer than ${SOCKET_PATH_BYTES_MAX} bytes`)

@@ -43,7 +43,7 @@ export function listHttpsDomains(pools: Pools): string[] {
  * Finds the frontend that serves the pools' domains, which is the first one that accepts plain HTTP.
  * Returns its name and its settings.
  */
-export function findDomainsFrontend<F extends Frontend>(frontends: Readonly<Record<string, F>>) {
+export function findFrontendForDomains<F extends Frontend>(frontends: Readonly<Record<string, F>>) {
   return Object.entries(frontends).find(([, { bind, mode }]) => bind.length > 0 && mode !== 'tcp')
 }
 
@@ -64,7 +64,7 @@ export function addDomainRoutes<F extends Frontend>(
   )
   const [first] = claims
   if (first === undefined) return frontends
-  const [name, frontend] = findDomainsFrontend(frontends) ?? []
+  const [name, frontend] = findFrontendForDomains(frontends) ?? []
   if (name === undefined || frontend === undefined) {
     report(['pools', first.pool, 'domains'], 'needs an HTTP frontend that has a "bind" address')
     return frontends

@@ -115,11 +115,11 @@ export function hasAccessRestrictions(pool: Protections | undefined): boolean {
 
 /**
  * Reports the protections that can't work with this pool's other settings.
- * @param front how requests reach the load balancer
+ * @param ingress how requests reach the load balancer
  */
 export function checkProtections(
   pool: Protections & DomainSettings & { readonly mode: string; readonly protocol: string },
-  front: { readonly hasTls: boolean; readonly hasProxy: boolean },
+  ingress: { readonly hasTls: boolean; readonly hasProxy: boolean },
   report: (path: readonly PropertyKey[], message: string) => void,
 ): void {
   if (pool.mode === 'tcp')
@@ -139,8 +139,8 @@ export function checkProtections(
     )
   for (const name of redirected.map(hostOf).filter(name => domains.map(hostOf).includes(name)))
     report(['redirect_from'], `${name} is also in "domains"; remove it from "redirect_from"`)
-  const isPlain = domains.some(name => name.startsWith(PLAIN_HTTP_PREFIX) || !front.hasTls)
-  if (pool.basic_auth !== null && isPlain && !front.hasProxy)
+  const isPlain = domains.some(name => name.startsWith(PLAIN_HTTP_PREFIX) || !ingress.hasTls)
+  if (pool.basic_auth !== null && isPlain && !ingress.hasProxy)
     report(
       ['basic_auth'],
       'needs HTTPS for all "domains", or passwords would cross the network unencrypted. If a proxy in front of Muster terminates TLS, list it in trusted_proxies',

@@ -509,7 +509,10 @@ type Mode = z.output<typeof mode>
 type ReportProblem = (path: readonly PropertyKey[], message: string) => void
 
 /** Adds defaults that depend on other settings, and checks combinations of settings. */
-export function completeBalancer<All extends ParsedBalancer>(parsed: All, context: z.RefinementCtx) {
+export function completeBalancerSettings<All extends ParsedBalancer>(
+  parsed: All,
+  context: z.RefinementCtx,
+) {
   const report: ReportProblem = (path, message) => void context.issues.push(conflict(path, message))
   const reportIn = (section: string, name: string): ReportProblem => {
     return (path, message) => report([section, name, ...path], message)
@@ -583,7 +586,7 @@ export function completeBalancer<All extends ParsedBalancer>(parsed: All, contex
   }
 }
 
-export const balancer = balancerSettings.transform(completeBalancer<ParsedBalancer>)
+export const balancer = balancerSettings.transform(completeBalancerSettings<ParsedBalancer>)
 
 export type BalancerSettings = z.output<typeof balancer>
 export type FrontendSettings = BalancerSettings['frontends'][string]

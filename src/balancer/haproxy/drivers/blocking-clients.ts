@@ -115,7 +115,7 @@ export interface Flooder {
 }
 
 /** Lists the clients that have the most open requests and aren't limited yet. */
-export async function listFlooders(haproxy: RuntimeSession): Promise<Flooder[]> {
+export async function listFloodingClients(haproxy: RuntimeSession): Promise<Flooder[]> {
   const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
   const limited = (await show(LIMITED_TABLE)).map(({ key }) => key)
   return (await show(`${TURNS_TABLE} data.conn_cur ge ${FLOOD_REQUESTS_MIN}`))

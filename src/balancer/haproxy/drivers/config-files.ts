@@ -21,13 +21,13 @@ import {
   readRegularFile,
   replaceFile,
 } from '../../../base/tools/index.ts'
-import { chrootPath, luaPath, maintenancePath, workerSocketDirectory } from '../config/config.ts'
+import { chrootPath, luaPath, maintenanceMapPath, workerSocketDirectory } from '../config/config.ts'
 import { TemplateError } from '../config/errors.ts'
 import {
   type Attachment,
   type Attachments,
   formatFingerprint,
-  fitsInCommand,
+  isSafeInRuntimeCommand,
   parseEntries,
   type FileReference,
 } from '../file/attachments.ts'
@@ -45,8 +45,8 @@ const CERTIFICATES_PER_DIRECTORY_MAX = 256
  * Reads the files that HAProxy's configuration refers to. Unreadable files are skipped, because
  * `haproxy -c` reports them.
  */
-export async function readAttachments(references: readonly FileReference[]): Promise<Attachments> {
-  const found = await Promise.all(references.map(readReference))
+export async function readAttachedFiles(references: readonly FileReference[]): Promise<Attachments> {
+  const found = await Promise.all(references.map(readReferencedFiles))
   return new Map(found.flat())
 }
 
@@ -56,7 +56,7 @@ export async function readAttachments(references: readonly FileReference[]): Pro
  */
 export async function readListedCertificates(list: string): Promise<Attachments> {
   const paths = (await readFile(list, 'utf8').catch(() => '')).split('\n').filter(path => path !== '')
-  return await readAttachments(paths.map(path => ({ kind: 'certificate', path })))
+  return await readAttachedFiles(paths.map(path => ({ kind: 'certificate', path })))
 }
 
 /**
@@ -65,16 +65,16 @@ export async function readListedCertificates(list: string): Promise<Attachments>
  */
 const READ_FLAGS = constants.O_RDONLY | constants.O_NONBLOCK
 
-async function readReference({ kind, path }: FileReference): Promise<[string, Attachment][]> {
+async function readReferencedFiles({ kind, path }: FileReference): Promise<[string, Attachment][]> {
   try {
     await using file = await open(path, READ_FLAGS)
     const status = await file.stat()
-    if (status.isDirectory()) return kind === 'certificate' ? await readDirectory(path) : []
+    if (status.isDirectory()) return kind === 'certificate' ? await readCertificateDirectory(path) : []
     if (!status.isFile()) return []
     // If the path can't be used in a runtime command, treat the file as `other`, which means that only
     // a reload updates it.
-    const usableKind = fitsInCommand(path) ? kind : 'other'
-    return [[path, parseAttachment(usableKind, await readLimitedText(file))]]
+    const usableKind = isSafeInRuntimeCommand(path) ? kind : 'other'
+    return [[path, parseAttachedFile(usableKind, await readLimitedText(file))]]
   } catch {
     return []
   }
@@ -84,11 +84,11 @@ async function readReference({ kind, path }: FileReference): Promise<[string, At
  * Reads the certificates in a directory. Also records the list of file names, because HAProxy needs a
  * reload when a file is added.
  */
-async function readDirectory(path: string): Promise<[string, Attachment][]> {
+async function readCertificateDirectory(path: string): Promise<[string, Attachment][]> {
   const names = (await readdir(path)).filter(name => !/\.(key|ocsp|sctl|issuer|dh)$/.test(name)).sort()
   const directory = path.replace(/\/+$/, '') // HAProxy reports these paths without a doubled `/`
   const paths = names.slice(0, CERTIFICATES_PER_DIRECTORY_MAX).map(name => `${directory}/${name}`)
-  const files = await Promise.all(paths.map(path => readReference({ kind: 'certificate', path })))
+  const files = await Promise.all(paths.map(path => readReferencedFiles({ kind: 'certificate', path })))
   return [[path, { kind: 'other', digest: sha256Hex(names.join('\n')) }], ...files.flat()]
 }
 
@@ -105,7 +105,7 @@ async function readLimitedText(file: FileHandle): Promise<string> {
  * Parses a file that HAProxy's configuration refers to. The result has the kind `other` if changes to
  * the file can only be applied by a reload.
  */
-export function parseAttachment(kind: FileReference['kind'], text: string): Attachment {
+export function parseAttachedFile(kind: FileReference['kind'], text: string): Attachment {
   const other: Attachment = { kind: 'other', digest: sha256Hex(text) }
   const isTruncated = text.length > BYTES_MAX // `readLimitedText` appends a line to a truncated file
   if (kind === 'other' || isTruncated) return other
@@ -176,7 +176,7 @@ export async function makeDirectories(runDir: string, configPath: string): Promi
 export async function makeRunFiles(runDir: string): Promise<void> {
   await makeChroot(runDir)
   await writeIfChanged(luaPath({ runDir }), LUA_SCRIPT)
-  for (const map of [maintenancePath({ runDir }), ...buildMapFiles('', { runDir }).keys()])
+  for (const map of [maintenanceMapPath({ runDir }), ...buildMapFiles('', { runDir }).keys()])
     await appendFile(map, '', { mode: 0o600 })
 }
 

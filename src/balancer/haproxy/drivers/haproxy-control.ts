@@ -25,7 +25,7 @@ import {
   parseServersState,
   payloadOf,
   type RuntimeCommand,
-  withoutAges,
+  withoutTimeSinceLastChange,
 } from '../runtime/commands.ts'
 import { addSessionCounts, buildStatCommandsForIps } from '../runtime/statistics.ts'
 import {
@@ -38,13 +38,13 @@ import {
   readBinaryId,
   readIfExists,
   reload,
-  showProcesses,
+  queryProcesses,
 } from './haproxy-process.ts'
 import { makeRunFiles, writeMaps } from './config-files.ts'
 import { recreateMasterSocket } from './lost-sockets.ts'
 import {
   type Flooder,
-  listFlooders,
+  listFloodingClients,
   limitClient,
   limitBlockingClients,
   parseClientKey,
@@ -53,7 +53,7 @@ import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
-import { renewShares, type ClientShare, listUsedShares } from './shares.ts'
+import { resetClientShareUsage, type ClientShare, listHeavilyUsedClientShares } from './shares.ts'
 import { assertBindable } from './test-bind.ts'
 
 const SHOW_STATES = 'show servers state'
@@ -136,9 +136,9 @@ export class HaproxyControl {
    * @returns the file's contents, or undefined if it doesn't exist
    * @throws a system error
    */
-  async adoptFile(): Promise<string | undefined> {
+  async adoptConfigFile(): Promise<string | undefined> {
     this.fileText = await readIfExists(this.#paths.config)
-    await this.#copyMaps(this.fileText ?? '') // a reboot deletes the map files
+    await this.#writeMapFiles(this.fileText ?? '') // a reboot deletes the map files
     return this.fileText
   }
 
@@ -146,7 +146,7 @@ export class HaproxyControl {
    * Returns the current contents of HAProxy's configuration file, or undefined if the file is missing
    * or unreadable.
    */
-  async readFile(): Promise<string | undefined> {
+  async readConfigFile(): Promise<string | undefined> {
     const file = await stat(this.#paths.config).catch(() => undefined)
     const stamp = file && `${file.ino} ${file.size} ${file.ctimeMs}`
     if (stamp !== undefined && stamp === this.#stampOnDisk) return this.#textOnDisk
@@ -177,7 +177,8 @@ export class HaproxyControl {
       this.version = version ?? this.version
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const shown = responses.join('\n')
-      const states = backends === undefined ? this.#parseAllStates(shown) : parseServersState(shown)
+      const states =
+        backends === undefined ? this.#parseAllServerStates(shown) : parseServersState(shown)
       const weights = await readRealWeights(session, listZeroWeightServers(states))
       if (withStatistics.size === 0 && weights.size === 0) return { workerPid, servers: states }
       const servers = new Map(states)
@@ -190,8 +191,8 @@ export class HaproxyControl {
     })
   }
 
-  #parseAllStates(shown: string): ReadonlyMap<string, ObservedServer> {
-    const text = withoutAges(shown)
+  #parseAllServerStates(shown: string): ReadonlyMap<string, ObservedServer> {
+    const text = withoutTimeSinceLastChange(shown)
     if (text !== this.#lastStates?.text)
       this.#lastStates = { text, servers: parseServersState(shown, this.#lastStates?.servers) }
     return this.#lastStates.servers
@@ -257,8 +258,8 @@ export class HaproxyControl {
    * requests that a client may have in a pool. Safe to call concurrently with other methods.
    * @throws RuntimeSocketError
    */
-  listUsedShares(): Promise<ClientShare[]> {
-    return this.#withSession(listUsedShares)
+  listHeavilyUsedClientShares(): Promise<ClientShare[]> {
+    return this.#withSession(listHeavilyUsedClientShares)
   }
 
   /**
@@ -271,7 +272,7 @@ export class HaproxyControl {
     shares: readonly ClientShare[],
     proxies: readonly string[],
   ): Promise<boolean> {
-    return this.#withSession(session => renewShares(session, pool, shares, proxies))
+    return this.#withSession(session => resetClientShareUsage(session, pool, shares, proxies))
   }
 
   /**
@@ -280,7 +281,7 @@ export class HaproxyControl {
    * @throws RuntimeSocketError
    */
   listFlooders(): Promise<Flooder[]> {
-    return this.#withSession(listFlooders)
+    return this.#withSession(listFloodingClients)
   }
 
   /**
@@ -393,10 +394,10 @@ export class HaproxyControl {
   async writeConfigUnchecked(text: string): Promise<void> {
     if (text !== this.#textOnDisk) await replaceFile(this.#paths.config, text)
     this.fileText = this.#textOnDisk = text
-    if (extractMapEntries(text) !== this.#mapEntries) await this.#copyMaps(text)
+    if (extractMapEntries(text) !== this.#mapEntries) await this.#writeMapFiles(text)
   }
 
-  async #copyMaps(text: string): Promise<void> {
+  async #writeMapFiles(text: string): Promise<void> {
     // Copy the substring, which would otherwise keep all of `text` in memory.
     const entries = Buffer.from(extractMapEntries(text)).toString()
     await writeMaps(dirname(this.#paths.master), entries)
@@ -416,7 +417,7 @@ export class HaproxyControl {
    * @throws ConfigRefusedError, BindError
    */
   async assertValidConfig(text: string): Promise<void> {
-    await this.#assertBindable(text)
+    await this.#assertCanBindAddresses(text)
     await assertConfigAccepted(this.#haproxy, this.#paths.config, text)
   }
 
@@ -429,7 +430,7 @@ export class HaproxyControl {
     const refusal = await checkConfig(this.#haproxy, `${config}.planned`, text, `${config} (planned)`)
     if (refusal !== undefined) return refusal
     try {
-      await this.#assertBindable(text)
+      await this.#assertCanBindAddresses(text)
       return undefined
     } catch (failure) {
       if (failure instanceof BindError) return failure.message
@@ -437,7 +438,7 @@ export class HaproxyControl {
     }
   }
 
-  async #assertBindable(text: string): Promise<void> {
+  async #assertCanBindAddresses(text: string): Promise<void> {
     const wanted = listBindAddresses(parseStructure(text))
     // If HAProxy's loaded configuration is unknown, assume that any port that is already in use belongs
     // to HAProxy itself.
@@ -450,7 +451,7 @@ export class HaproxyControl {
    * Records the configuration that the worker is now running. Call this after runtime commands have put
    * that configuration into effect.
    */
-  setLoaded(structure: ConfigStructure): void {
+  setLoadedConfig(structure: ConfigStructure): void {
     this.#loaded = structure
   }
 
@@ -464,7 +465,7 @@ export class HaproxyControl {
     await makeRunFiles(dirname(this.#paths.master))
     await assertConfigAccepted(this.#haproxy, config, text)
     await writeFileAtomic(config, text)
-    await this.#copyMaps(text)
+    await this.#writeMapFiles(text)
     for (const refused of [`${config}.refused`, `${config}.refused.txt`])
       await rm(refused, { force: true })
     this.fileText = this.#textOnDisk = text
@@ -484,7 +485,7 @@ export class HaproxyControl {
     // If the binary was replaced, verify that it really is HAProxy. An empty executable would pass the
     // configuration check, and the master would then exit during the reload.
     if (installed !== this.#binaryId) await findHaproxy(this.#haproxy.path)
-    await this.#assertBindable(text)
+    await this.#assertCanBindAddresses(text)
     await this.installConfig(text)
     try {
       const workerPid = await this.totals.trackAcrossReload(() =>
@@ -526,9 +527,9 @@ export class HaproxyControl {
    * running.
    */
   async attach(): Promise<void> {
-    await this.adoptFile()
+    await this.adoptConfigFile()
     // 0 means that no worker is active yet.
-    const { workerPid = 0 } = await showProcesses(this.#paths.master, this.#clock)
+    const { workerPid = 0 } = await queryProcesses(this.#paths.master, this.#clock)
     await this.#adoptWorker(workerPid)
   }
 
@@ -537,9 +538,9 @@ export class HaproxyControl {
    * written for this worker's PID, and HAProxy's configuration file otherwise.
    */
   async #adoptWorker(workerPid: number): Promise<void> {
-    const saved = await readIfExists(this.#loadedPath())
+    const saved = await readIfExists(this.#loadedConfigPath())
     const hasPid = saved?.startsWith(`# worker ${workerPid}\n`) === true
-    const text = hasPid ? saved : await this.readFile()
+    const text = hasPid ? saved : await this.readConfigFile()
     this.#setWorker(workerPid, text)
     if (text !== undefined && !hasPid) await this.#saveLoadedConfig(workerPid, text)
   }
@@ -555,7 +556,7 @@ export class HaproxyControl {
    * may change without a reload.
    */
   async #saveLoadedConfig(workerPid: number, text: string): Promise<void> {
-    const writing = writeFileAtomic(this.#loadedPath(), `# worker ${workerPid}\n${text}`)
+    const writing = writeFileAtomic(this.#loadedConfigPath(), `# worker ${workerPid}\n${text}`)
     this.loadedFileError = await catchErrorMessage(writing)
   }
 
@@ -570,7 +571,7 @@ export class HaproxyControl {
     )
   }
 
-  #loadedPath(): string {
+  #loadedConfigPath(): string {
     return `${this.#paths.config}.loaded`
   }
 

@@ -6,7 +6,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, sleep, systemClock } from '../../../base/tools/index.ts'
 import { type BalancerConfig, socketPaths } from '../config/config.ts'
 import { buildHaproxySpec } from '../start.ts'
-import { findHaproxy, parseProcesses, reload, showProcesses } from './haproxy-process.ts'
+import { findHaproxy, parseProcesses, reload, queryProcesses } from './haproxy-process.ts'
 import { askMaster } from './runtime-socket.ts'
 import { settingsOf } from '../../../../test/support/balancer-settings.ts'
 import { spawnSupervise } from '../../../../test/support/index.ts'
@@ -42,7 +42,7 @@ test('there is no serving worker until the first worker has loaded its configura
 
 test('a failed reload is reported immediately, the old worker keeps serving, and the next reload succeeds', async () => {
   const { socket, configPath, text } = await startHaproxy()
-  const look = () => showProcesses(socket, systemClock)
+  const look = () => queryProcesses(socket, systemClock)
   const { workerPid: first } = await look()
   await writeFile(configPath, `${text}nonsense\n`)
   for (let i = 0; i < 2; i++) {
@@ -85,7 +85,7 @@ async function startHaproxy(): Promise<{ socket: string; configPath: string; tex
   await haproxyProcess.start(buildHaproxySpec(config, (await findHaproxy()).path))
   const socket = socketPaths(config).master
   const isUp = () =>
-    showProcesses(socket, systemClock).then(
+    queryProcesses(socket, systemClock).then(
       processes => processes.workerPid !== undefined,
       () => false,
     )

@@ -7,7 +7,7 @@ import {
   identifyProcess,
   type Log,
   messageOf,
-  readProcess,
+  readProcessStat,
   signalProcess,
   sleep,
   writeFileAtomic,
@@ -82,7 +82,7 @@ export async function readBinaryId(path: string): Promise<string | undefined> {
 }
 
 async function readVersion(path: string): Promise<Haproxy> {
-  const { output } = await run(path, ['-v'])
+  const { output } = await runAndCaptureOutput(path, ['-v'])
   const found = /^HA-?Proxy version ((\d+)\.(\d+)\S*)/m.exec(output)
   if (found === null) throw new HaproxyMissingError(path, { cause: new Error(output.slice(0, 200)) })
   const [, version = '', major, minor] = found
@@ -135,7 +135,7 @@ export async function checkConfig(
  */
 export async function checkFile(haproxy: Haproxy, path: string): Promise<string | undefined> {
   // Without `-W`, HAProxy rejects `program` sections.
-  const { exitCode, output } = await run(haproxy.path, ['-W', '-c', '-f', path])
+  const { exitCode, output } = await runAndCaptureOutput(haproxy.path, ['-W', '-c', '-f', path])
   return exitCode === 0 ? undefined : output
 }
 
@@ -162,7 +162,7 @@ export function readIfExists(path: string): Promise<string | undefined> {
  * Queries HAProxy's master for the PIDs of the master and its workers.
  * @throws RuntimeSocketError if the master doesn't respond
  */
-export async function showProcesses(masterSocket: string, clock: Clock): Promise<Processes> {
+export async function queryProcesses(masterSocket: string, clock: Clock): Promise<Processes> {
   const command = (line: string) => askMaster(masterSocket, line, { timeoutMs: 2_000, clock })
   return parseProcesses(await command('show proc'), await command('@1 show info'))
 }
@@ -181,7 +181,7 @@ export async function findMaster(
   masterSocket: string,
   clock: Clock,
 ): Promise<RunningMaster | undefined> {
-  const processes = await showProcesses(masterSocket, clock).catch(() => undefined)
+  const processes = await queryProcesses(masterSocket, clock).catch(() => undefined)
   if (processes?.workerPid === undefined) return undefined
   const pid = processes.masterPid
   return { pid, configPath: await readConfigPath(pid).catch(() => undefined) }
@@ -220,12 +220,12 @@ export async function reload(
   clock: Clock,
   signal?: AbortSignal,
 ): Promise<number> {
-  const before = await showProcesses(masterSocket, clock)
+  const before = await queryProcesses(masterSocket, clock)
   const deadlineMs = clock.nowMs() + RELOAD_TIMEOUT_MS
   await sendReload(masterSocket, clock, deadlineMs, signal)
   while (clock.nowMs() < deadlineMs) {
     // The master doesn't respond while it re-executes itself.
-    const now = await showProcesses(masterSocket, clock).catch(() => undefined)
+    const now = await queryProcesses(masterSocket, clock).catch(() => undefined)
     const { failedReloads = 0, workerPid } = now ?? {}
     if (failedReloads > before.failedReloads)
       throw new ReloadFailedError('HAProxy could not load the new configuration')
@@ -281,7 +281,7 @@ export async function limitOldWorkers(
   max: number,
   clock: Clock,
 ): Promise<{ readonly remaining: readonly OldWorker[]; readonly ended: readonly OldWorker[] }> {
-  const { masterPid, workerPid = 0, oldWorkerPids } = await showProcesses(masterSocket, clock)
+  const { masterPid, workerPid = 0, oldWorkerPids } = await queryProcesses(masterSocket, clock)
   const describe = async (pid: number): Promise<OldWorker> => {
     const reply = askMaster(masterSocket, `@!${pid} show info`, { timeoutMs: 2_000, clock })
     const info = await reply.catch(() => '') // the worker may have just exited
@@ -331,7 +331,7 @@ export function chooseSurplusWorkers(
 function terminateWorker(pid: number, masterPid: number): boolean {
   const found = identifyProcess(pid)
   return (
-    found !== undefined && readProcess(pid)?.parent === masterPid && signalProcess(found, 'SIGTERM')
+    found !== undefined && readProcessStat(pid)?.parent === masterPid && signalProcess(found, 'SIGTERM')
   )
 }
 
@@ -343,7 +343,7 @@ function terminateWorker(pid: number, masterPid: number): boolean {
 export async function findWorkerUser(log?: Log): Promise<WorkerUser | undefined> {
   // `haproxy -c` doesn't test whether HAProxy can chroot and switch users, so try both with the
   // `chroot` command.
-  const test = run('/usr/sbin/chroot', ['--userspec=haproxy:haproxy', '/', 'id'])
+  const test = runAndCaptureOutput('/usr/sbin/chroot', ['--userspec=haproxy:haproxy', '/', 'id'])
   const output = await test.then(({ output }) => output, messageOf)
   const [, uid, gid] = /^uid=(\d+)\(haproxy\) gid=(\d+)/.exec(output) ?? []
   if (uid !== undefined) return { uid: Number(uid), gid: Number(gid) }
@@ -365,7 +365,10 @@ export async function readDescriptorLimit(): Promise<number> {
   return Number(hardLimit)
 }
 
-function run(path: string, args: readonly string[]): Promise<{ exitCode: number; output: string }> {
+function runAndCaptureOutput(
+  path: string,
+  args: readonly string[],
+): Promise<{ exitCode: number; output: string }> {
   return new Promise((resolve, reject) => {
     execFile(path, args, { timeout: CHECK_TIMEOUT_MS, maxBuffer: 1 << 20 }, (error, stdout, stderr) => {
       const output = `${stdout}${stderr}`.trim()

@@ -5,7 +5,7 @@ import {
   type Clock,
   messageOf,
   listProcessIds,
-  readProcess,
+  readProcessStat,
   shell,
   sleep,
 } from '../../../base/tools/index.ts'
@@ -72,7 +72,7 @@ async function findMasterPid(masterSocket: string): Promise<number | undefined> 
   for (const pid of listProcessIds()) {
     // The process may have exited in the meantime.
     const command = await readFile(`/proc/${pid}/cmdline`, 'utf8').catch(() => '')
-    const parent = readProcess(pid)?.parent
+    const parent = readProcessStat(pid)?.parent
     if (command.includes(`\0${masterSocket},`) && parent !== undefined) parents.set(pid, parent)
   }
   return [...parents].find(([, parent]) => !parents.has(parent))?.[0]

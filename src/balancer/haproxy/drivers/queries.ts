@@ -21,7 +21,7 @@ import {
   findPossibleTransfers,
   isTransfer,
   NO_REQUESTS,
-  parseClientAges,
+  parseSessionAgesByClient,
   type RemainingRequests,
   countRemainingRequests,
   filterStatesByEndpoints,
@@ -32,7 +32,7 @@ import type { FileLimit } from '../plan/layout.ts'
 import { readRealWeights } from './real-weights.ts'
 import type { QueryServingPools } from './request-queue.ts'
 import { type LimitedClient, listLimitedClients } from './blocking-clients.ts'
-import { showProcesses } from './haproxy-process.ts'
+import { queryProcesses } from './haproxy-process.ts'
 import { askMaster, type Sockets, withSession } from './runtime-socket.ts'
 
 const TIMEOUT_MS = 2_000
@@ -107,15 +107,15 @@ export function readLongSessions(sockets: Sockets, clock: Clock): Promise<Map<st
  * @returns the age of each client's oldest session in milliseconds, keyed by the client's `ip:port`
  * @throws RuntimeSocketError
  */
-export async function readOldWorkerClientAges(
+export async function readOldWorkerSessionAges(
   { master }: Sockets,
   clock: Clock,
 ): Promise<Map<string, number>> {
-  const { oldWorkerPids } = await showProcesses(master, clock)
+  const { oldWorkerPids } = await queryProcesses(master, clock)
   const texts: string[] = []
   for (const pid of oldWorkerPids)
     texts.push(await askMaster(master, `@!${pid} show sess`, { timeoutMs: TIMEOUT_MS, clock }))
-  return parseClientAges(texts.join('\n'))
+  return parseSessionAgesByClient(texts.join('\n'))
 }
 
 /**
@@ -211,7 +211,7 @@ export function createRequestCounter(
   const formerServers = new Map<string, readonly string[]>()
   const options = { timeoutMs: TIMEOUT_MS, clock }
   return batchCalls(async (endpoints, also) => {
-    const { oldWorkerPids } = await showProcesses(sockets.master, clock)
+    const { oldWorkerPids } = await queryProcesses(sockets.master, clock)
     const requests = await withSession(sockets, options, session =>
       countRequestsInWorker(line => session.command(line), endpoints, also, endpointsOf, formerServers),
     )
@@ -270,7 +270,7 @@ function batchCalls(count: CountRequests): CountRequests {
 async function countRequestsInWorker(
   command: (line: string) => Promise<string>,
   endpoints: readonly string[],
-  also: Parameters<CountRequests>[1],
+  extraAction: Parameters<CountRequests>[1],
   endpointsOf: EndpointResolver | undefined,
   formerServers?: FormerServers,
 ): Promise<Map<string, RemainingRequests>> {
@@ -286,10 +286,10 @@ async function countRequestsInWorker(
     texts.stat += `${await command(line)}\n`
   const requestsByEndpoint = countRemainingRequests(texts, endpoints, formerServers, endpointsOf)
   const isBusy = [...requestsByEndpoint.values()].some(({ sessions }) => sessions > 0)
-  if (also === 'close')
+  if (extraAction === 'close')
     await closeRequests(command, requestsByEndpoint, formerServers && parseServersState(texts.states))
-  if (also === 'transfers' && isBusy) return await countTransfers(command, requestsByEndpoint)
-  if (also !== 'ages' || !isBusy) return requestsByEndpoint
+  if (extraAction === 'transfers' && isBusy) return await addTransferCounts(command, requestsByEndpoint)
+  if (extraAction !== 'ages' || !isBusy) return requestsByEndpoint
   const sess = await command('show sess') // contains the ages of requests
   return countRemainingRequests({ ...texts, sess }, endpoints, formerServers, endpointsOf)
 }
@@ -300,7 +300,7 @@ async function countRequestsInWorker(
  */
 const EXAMINED_REQUESTS_MAX = 30
 
-async function countTransfers(
+async function addTransferCounts(
   command: (line: string) => Promise<string>,
   requests: ReadonlyMap<string, RemainingRequests>,
 ): Promise<Map<string, RemainingRequests>> {

@@ -319,7 +319,7 @@ export class RequestQueue {
     )
     for (const listener of busy) {
       if (serving !== undefined) listener.release(serving)
-      listener.respondToExpired(clock.nowMs())
+      listener.rejectExpiredRequests(clock.nowMs())
     }
   }
 }
@@ -458,7 +458,7 @@ class PoolQueue {
     this.#onWaiting()
   }
 
-  respondToExpired(nowMs: number): void {
+  rejectExpiredRequests(nowMs: number): void {
     const isStarting = this.#shared.startingPools.has(this.target.name)
     for (const held of this.waiting) {
       if (nowMs < held.untilMs) continue
@@ -473,7 +473,7 @@ class PoolQueue {
    */
   async linkToTarpit(): Promise<void> {
     const { path, tarpitPath } = this.pool
-    if ((await readInode(tarpitPath)) === undefined || !(await this.#ownsPath())) return
+    if ((await readInode(tarpitPath)) === undefined || !(await this.#ownsSocketPath())) return
     await symlink(tarpitPath, `${path}.new`)
     await rename(`${path}.new`, path)
   }
@@ -482,7 +482,7 @@ class PoolQueue {
     this.#isClosed = true
     for (const held of this.waiting) this.#respond(held, 425) // makes HAProxy retry the request
     const closed = new Promise<void>(resolve => this.#server.close(() => resolve()))
-    if (await this.#ownsPath()) await rm(this.pool.path, { force: true })
+    if (await this.#ownsSocketPath()) await rm(this.pool.path, { force: true })
     this.#server.closeIdleConnections()
     // Wait longer if forwarded requests are still waiting for their server's response.
     const timeoutMs = this.#forwardingCount > 0 ? 2_000 : 100
@@ -495,7 +495,7 @@ class PoolQueue {
    * Returns false if the socket path now points to the next agent's socket, or to HAProxy's tarpit,
    * where requests wait while the agent restarts.
    */
-  async #ownsPath(): Promise<boolean> {
+  async #ownsSocketPath(): Promise<boolean> {
     return this.#inode !== undefined && (await readInode(this.pool.path)) === this.#inode
   }
 
@@ -528,7 +528,8 @@ class PoolQueue {
     if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#respond(held, 503)
     this.waiting.add(held)
     if (this.waiting.size > this.pool.requestsMax) this.#refuseBusiestClientRequest()
-    else if (this.#shared.bytes > WAITING_BYTES_MAX) this.#largestPool().#refuseBusiestClientRequest()
+    else if (this.#shared.bytes > WAITING_BYTES_MAX)
+      this.#findLongestQueue().#refuseBusiestClientRequest()
     if (!this.waiting.has(held)) return
     this.waitedCount++
     request.on('data', (chunk: Buffer) => {
@@ -541,7 +542,7 @@ class PoolQueue {
     this.#onWaiting()
   }
 
-  #largestPool(): PoolQueue {
+  #findLongestQueue(): PoolQueue {
     const larger = (a: PoolQueue, b: PoolQueue) => (b.waiting.size > a.waiting.size ? b : a)
     return [...this.#shared.listeners.values()].reduce(larger, this)
   }

@@ -172,7 +172,7 @@ export class RunningTotals {
       this.#oldWorkerCounters.set(pid, backends)
       // Skip a worker that this agent never read while it was the active worker, because its counts
       // include requests from before the agent started.
-      if (this.#workers.has(pid)) this.#add(pid, backends)
+      if (this.#workers.has(pid)) this.#addWorkerCounters(pid, backends)
     }
     this.#isReadingOld = false
   }
@@ -181,11 +181,15 @@ export class RunningTotals {
     const info = await session.command('show info')
     const backends = parseBackendCounters(await session.command(SHOW_BACKENDS))
     const table = await session.command(`show table ${REFUSED_TABLE}`) // a custom template may lack this table
-    this.#add(parseInfoNumber(info, 'Pid'), backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
+    this.#addWorkerCounters(
+      parseInfoNumber(info, 'Pid'),
+      backends,
+      Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0),
+    )
     return { backends, info, connections: parseInfoNumber(info, 'CurrConns') }
   }
 
-  #add(pid: number | undefined, backends: readonly BackendCounters[], refused = 0): void {
+  #addWorkerCounters(pid: number | undefined, backends: readonly BackendCounters[], refused = 0): void {
     const last = this.#workers.get(pid) ?? { backends: new Map<string, BackendCounters>(), refused: 0 }
     this.#workers.set(pid, last)
     this.refused += Math.max(0, refused - last.refused)

@@ -31,7 +31,7 @@ const UPLOADS_MAX = 200
  * requests that a client may have. The caller can then reset their counts before a request has to wait.
  * A client that was limited for flooding is listed as soon as it uses any of its share.
  */
-export async function listUsedShares(haproxy: RuntimeSession): Promise<ClientShare[]> {
+export async function listHeavilyUsedClientShares(haproxy: RuntimeSession): Promise<ClientShare[]> {
   const show = async (table: string) => parseTableRows(await haproxy.command(`show table ${table}`))
   const shares = (await show(`${TURNS_TABLE} data.gpc0 ge ${UNANSWERED_LIMITS.uploads / 2}`))
     .map(({ key, counterOf }) => ({ key, used: counterOf('gpc0') - counterOf('gpc1') }))
@@ -53,7 +53,7 @@ export async function listUsedShares(haproxy: RuntimeSession): Promise<ClientSha
  * @param proxies the trusted proxies' networks. An upload from a proxy could belong to any client.
  * @returns false if no count was reset
  */
-export async function renewShares(
+export async function resetClientShareUsage(
   haproxy: RuntimeSession,
   pool: string,
   shares: readonly ClientShare[],

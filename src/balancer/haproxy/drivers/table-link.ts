@@ -7,7 +7,7 @@
 import { connect, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { type Clock, deferred, type Timer } from '../../../base/tools/index.ts'
-import { linkName, PEERS } from '../file/peers.ts'
+import { linkPeerName, PEERS } from '../file/peers.ts'
 
 export interface TableLink {
   /**
@@ -65,7 +65,7 @@ const BATCH_BYTES_MAX = 2 ** 18
  * call this function.
  * @param remote a stream to the other agent, which is closed when the link ends
  */
-export function linkTables(
+export function linkStickTables(
   remote: Duplex,
   { socketPath, number }: { readonly socketPath: string; readonly number: number },
   clock: Clock,
@@ -83,7 +83,7 @@ export function linkTables(
     remote.on('data', () => (hasReceivedData = true))
     resync = clock.after(RESYNC_AFTER_MS, () => local.write(Uint8Array.of(CONTROL, RESYNC_REQUEST)))
   }
-  const local = connectInBatches(socketPath, clock, (bytes, done) => {
+  const local = connectWithBatchedReads(socketPath, clock, (bytes, done) => {
     const missing = HANDSHAKE_OK.length - greeting.length
     greeting += bytes.toString('latin1', 0, missing)
     if (!HANDSHAKE_OK.startsWith(greeting)) return close()
@@ -104,7 +104,7 @@ export function linkTables(
     ended.resolve()
   }
   for (const stream of [local, remote]) stream.on('error', close).on('end', close).on('close', close)
-  local.write(`HAProxyS 2.1\n${PEERS}\n${linkName(number)} 0 1\n`)
+  local.write(`HAProxyS 2.1\n${PEERS}\n${linkPeerName(number)} 0 1\n`)
   return { learned: learned.promise, ended: ended.promise, close }
 }
 
@@ -113,7 +113,7 @@ export function linkTables(
  * `onBytes` calls `done`. Pausing an ordinary stream wouldn't work, because the stream would keep
  * reading into its buffer.
  */
-function connectInBatches(
+function connectWithBatchedReads(
   path: string,
   clock: Clock,
   onBytes: (bytes: Buffer, done: () => void) => void,

@@ -14,7 +14,7 @@ import {
   listReferences,
 } from './attachments.ts'
 import { parseStructure } from './config-structure.ts'
-import { readAttachments } from '../drivers/config-files.ts'
+import { readAttachedFiles } from '../drivers/config-files.ts'
 import type { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { AttachedFiles } from '../apply/attached-files.ts'
 import { until } from '../../../../test/harness/wait.ts'
@@ -99,7 +99,7 @@ test("a map entry or path that could inject a command is never sent to HAProxy's
     expect(parseEntries('map', line)).toBeUndefined()
   const odd = join(directory, 'a;b.map')
   await writeFile(odd, 'a 1\n')
-  expect((await readAttachments([{ kind: 'map', path: odd }])).get(odd)?.kind).toBe('other')
+  expect((await readAttachedFiles([{ kind: 'map', path: odd }])).get(odd)?.kind).toBe('other')
 })
 
 test('an error message from HAProxy is not read as an empty map', () => {
@@ -113,7 +113,7 @@ test('a pipe or a device is not read', async () => {
   const pipe = join(directory, 'pipe')
   execFileSync('mkfifo', [pipe])
   const references = [pipe, '/dev/zero'].map(path => ({ kind: 'map', path }) as const)
-  expect(await readAttachments(references)).toEqual(new Map())
+  expect(await readAttachedFiles(references)).toEqual(new Map())
 })
 
 test('a certificate in a directory is replaced without a reload', async () => {

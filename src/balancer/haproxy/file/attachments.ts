@@ -185,7 +185,7 @@ export function parseEntries(kind: 'map' | 'acl', text: string): Attachment | un
 }
 
 /** Returns true if a path is safe to use as one word of a runtime command. */
-export function fitsInCommand(path: string): boolean {
+export function isSafeInRuntimeCommand(path: string): boolean {
   return COMMAND_WORD.test(path)
 }
 
@@ -221,7 +221,7 @@ export function formatFingerprint(sha1: string, issuers: number): string {
  * HAProxy itself only reports the fingerprint.
  * @param lastRead the contents of the files when HAProxy last read them
  */
-export function withDigests(shown: Attachments, lastRead: Attachments): Attachments {
+export function withCertificateDigests(shown: Attachments, lastRead: Attachments): Attachments {
   const completed = new Map(shown)
   for (const [path, running] of shown) {
     const file = lastRead.get(path)

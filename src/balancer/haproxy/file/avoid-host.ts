@@ -57,7 +57,10 @@ export const RESTORE_LINES = [
  * The rule can't be a `tcp-response` rule, because in that phase a condition on `date` waits for the
  * response.
  */
-export function smallPoolRules(pool: string): { readonly line: string; readonly condition: string } {
+export function threeServerPoolRules(pool: string): {
+  readonly line: string
+  readonly condition: string
+} {
   const escapedPool = pool.replaceAll(/[^a-z\d]/gi, character => `_${character.charCodeAt(0)}_`)
   const prefix = `proc.muster_hosts.${escapedPool}`
   return {

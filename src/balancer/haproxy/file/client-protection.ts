@@ -146,7 +146,7 @@ const FORBIDDEN_HEADERS = ['proxy', 'x-muster-queue', 'x[-_.]request[-_.]id']
 export function forwardedHeaderLines(frontend: FrontendSettings, config: BalancerConfig): string[] {
   const binds = [...frontend.bind, ...(frontend.tls?.bind ?? [])]
   const acceptsIpv4OverIpv6 = binds.some(bind => /^\[?::\]?:\d/.test(bind) && !bind.includes(' v6only'))
-  const hops = countHeaderHops(frontend, config)
+  const hops = countProxiesTrustedInHeader(frontend, config)
   return [
     ...(acceptsIpv4OverIpv6 ? ['http-request set-src src,regsub(^::ffff:,)'] : []),
     `http-request sc-inc-gpc0(2) if { req.hdr(x-forwarded-for) -m found }${untrustedCondition(frontend, config)}`,
@@ -250,7 +250,10 @@ export function idleTimeoutLines({ trusted_proxies }: BalancerConfig): string[] 
  * Returns the number of proxies that are trusted to report the client's address in a header. A proxy
  * that uses the PROXY protocol isn't counted, because it has already reported the address that way.
  */
-function countHeaderHops({ accept_proxy }: FrontendSettings, config: BalancerConfig): number {
+function countProxiesTrustedInHeader(
+  { accept_proxy }: FrontendSettings,
+  config: BalancerConfig,
+): number {
   return config.trusted_proxies.length === 0 ? 0 : config.trusted_hops - Number(accept_proxy)
 }
 
@@ -259,7 +262,7 @@ function countHeaderHops({ accept_proxy }: FrontendSettings, config: BalancerCon
  * empty if no proxy is trusted to send headers.
  */
 function untrustedCondition(frontend: FrontendSettings, config: BalancerConfig): string {
-  return countHeaderHops(frontend, config) === 0 ? '' : ' !muster.trusted'
+  return countProxiesTrustedInHeader(frontend, config) === 0 ? '' : ' !muster.trusted'
 }
 
 /**

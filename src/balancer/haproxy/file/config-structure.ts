@@ -206,7 +206,7 @@ class Parser {
     this.#titleCounts.set(title, count)
     const heading = {
       title: count === 1 ? title : `${title} (${count})`,
-      inherited: this.#resolveInherited(words),
+      inherited: this.#resolveInheritedDefaults(words),
     }
     const draft = {
       canHaveServers: kind === 'backend' || kind === 'listen',
@@ -220,7 +220,7 @@ class Parser {
     this.#drafts.push(draft)
     if (kind !== 'defaults') return draft
     this.#defaults = draft
-    if (name !== undefined && !isNameless(words)) this.#defaultsByName.set(name, draft)
+    if (name !== undefined && !isUnnamedDefaultsFrom(words)) this.#defaultsByName.set(name, draft)
     return draft
   }
 
@@ -229,8 +229,8 @@ class Parser {
    * section. Without `from`, they come from the last `defaults` section, unless the section is itself a
    * `defaults`.
    */
-  #resolveInherited(words: readonly string[]): Inherited {
-    const [keyword, name = ''] = words.slice(isNameless(words) ? 1 : 2) // after the section's name
+  #resolveInheritedDefaults(words: readonly string[]): Inherited {
+    const [keyword, name = ''] = words.slice(isUnnamedDefaultsFrom(words) ? 1 : 2) // after the section's name
     if (keyword === 'from') return this.#defaultsByName.get(name)?.inherited ?? NOTHING_INHERITED
     return (words[0] === 'defaults' ? undefined : this.#defaults?.inherited) ?? NOTHING_INHERITED
   }
@@ -256,7 +256,7 @@ class Parser {
 }
 
 /** Returns true for a section header without a name, such as `defaults from common`. */
-function isNameless([kind, ...words]: readonly string[]): boolean {
+function isUnnamedDefaultsFrom([kind, ...words]: readonly string[]): boolean {
   return kind === 'defaults' && words[0] === 'from' && words.length === 2
 }
 
@@ -372,11 +372,11 @@ function applyServerOptions(
   inherited: Inherited,
   isConditional = false,
 ): Inherited {
-  const checked = findSetting(words, 'check') ?? inherited.checked
-  const agentChecked = findSetting(words, 'agent-check') ?? inherited.agentChecked
+  const checked = isOptionEnabled(words, 'check') ?? inherited.checked
+  const agentChecked = isOptionEnabled(words, 'agent-check') ?? inherited.agentChecked
   const state = words.findLast(word => word === 'disabled' || word === 'enabled')
   const disabled = state === undefined ? inherited.disabled : state === 'disabled'
-  const backup = findSetting(words, 'backup') ?? inherited.backup
+  const backup = isOptionEnabled(words, 'backup') ?? inherited.backup
   if (!isConditional) return { checked, agentChecked, disabled, backup }
   return {
     backup: inherited.backup && backup,
@@ -388,7 +388,7 @@ function applyServerOptions(
   }
 }
 
-function findSetting(
+function isOptionEnabled(
   words: readonly string[],
   setting: 'check' | 'agent-check' | 'backup',
 ): boolean | undefined {

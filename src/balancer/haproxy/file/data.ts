@@ -6,7 +6,7 @@ import {
   chrootPath,
   DASHBOARD_BACKEND,
   dashboardOrigin,
-  dashboardPath,
+  dashboardSocketPath,
   computeCheckTimeoutMs,
   queuePath,
   EXTRA_SETTING,
@@ -25,7 +25,12 @@ import type { FrontendSettings, PoolSettings } from '../config/schema.ts'
 import { ACCESS_LOG_FORMAT } from './access-log.ts'
 import { AFFINITY_TABLE_LINES, affinityLines } from './affinity.ts'
 import { luaLines, poolMarkVariable, retryLimitLines } from './lua.ts'
-import { challengeAclTests, buildMapRoute, redirectAclTests, splitRoutes } from './domain-maps.ts'
+import {
+  challengeAclTests,
+  buildDomainMapRoute,
+  redirectAclTests,
+  splitRoutesAroundDomainMap,
+} from './domain-maps.ts'
 import { peersLines } from './peers.ts'
 import { protectionLines, rateTableLines, pathVariantAclTests } from './protections.ts'
 import { capacityLines, TURN_TABLE_LINES, clientThrottleLines } from './request-limits.ts'
@@ -101,7 +106,7 @@ export function buildTemplateData(
       },
     }))
   })
-  const challenges = reuse('challenges', [], () => challengeLines(config))
+  const challenges = reuse('challenges', [], () => acmeChallengeLines(config))
   const poolsAndFrontends = [...Object.values(config.pools), ...Object.values(config.frontends)]
   return {
     node: { name: config.node.name, ip: config.node.ip },
@@ -242,7 +247,7 @@ function frontendData(
  * subdomains. Challenges for other domains are passed on to the servers, because certbot may be waiting
  * for them there.
  */
-function challengeLines(config: BalancerConfig): string[] {
+function acmeChallengeLines(config: BalancerConfig): string[] {
   const { acme } = config
   const tests = challengeAclTests(config)
   if (acme === undefined || tests.length === 0) return []
@@ -270,7 +275,7 @@ function dashboardData(config: BalancerConfig) {
     'option http-server-close',
     `http-request redirect location ${dashboardOrigin(host, config)}/ unless { ssl_fc }`,
     'http-request disable-l7-retry', // a dashboard action must not be executed twice
-    `server agent unix@${dashboardPath(config)} no-check`,
+    `server agent unix@${dashboardSocketPath(config)} no-check`,
   ]
   return {
     rule: `use_backend ${DASHBOARD_BACKEND} if { req.hdr(host),host_only -i -m str ${host} }`,
@@ -279,9 +284,9 @@ function dashboardData(config: BalancerConfig) {
 }
 
 function routesData(frontend: FrontendSettings, config: BalancerConfig) {
-  const { before, mapped, after } = splitRoutes(frontend, config)
+  const { before, mapped, after } = splitRoutesAroundDomainMap(frontend, config)
   const listed = [...before, ...after].map((route, index) => routeData(route, index, config))
-  return mapped.length === 0 ? listed : listed.toSpliced(before.length, 0, buildMapRoute(config))
+  return mapped.length === 0 ? listed : listed.toSpliced(before.length, 0, buildDomainMapRoute(config))
 }
 
 function routeData(

@@ -8,7 +8,7 @@
  */
 import { hostOf, memoize } from '../../../base/tools/index.ts'
 import { type BalancerConfig, ACME_LIST_PATTERN } from '../config/config.ts'
-import { findDomainsFrontend, listHttpsDomains } from '../config/domains.ts'
+import { findFrontendForDomains, listHttpsDomains } from '../config/domains.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 type Route = FrontendSettings['routes'][number]
@@ -50,7 +50,7 @@ export function buildMapFiles(entries: string, place: RunDirConfig): Map<string,
  * takes the first run of consecutive routes that come from the pools' domains. Wildcards are never in
  * the map, because their order matters.
  */
-export function splitRoutes(frontend: FrontendSettings, config: BalancerConfig) {
+export function splitRoutesAroundDomainMap(frontend: FrontendSettings, config: BalancerConfig) {
   const { routes } = frontend
   const isDomainRoute = ({ host, path, pool }: Route) => {
     const { domains, redirect_from } = config.pools[pool] ?? {}
@@ -67,7 +67,7 @@ export function splitRoutes(frontend: FrontendSettings, config: BalancerConfig) 
 /**
  * Returns the template data for the single route that stands in for all the routes in the domain map.
  */
-export function buildMapRoute(config: BalancerConfig) {
+export function buildDomainMapRoute(config: BalancerConfig) {
   const pool = `var(txn.muster_site),map(${mapPath(config, 'domains.map')})`
   return {
     id: 'domains',
@@ -106,7 +106,9 @@ export function withoutAcmeCertificates(text: string): string {
 }
 
 const buildMapEntries = memoize((config: BalancerConfig): string => {
-  const routes = Object.values(config.frontends).flatMap(each => splitRoutes(each, config).mapped)
+  const routes = Object.values(config.frontends).flatMap(
+    each => splitRoutesAroundDomainMap(each, config).mapped,
+  )
   const pools = new Map(routes.toReversed().map(({ host, pool }) => [host[0], pool])) // the first route wins
   const redirected = new Set(listHttpsDomains(config.pools))
   const https = new Set(listAcmeDomains(config).filter(host => !isWildcard(host)))
@@ -124,7 +126,7 @@ function listAcmeDomains({ frontends }: BalancerConfig): string[] {
 }
 
 function isDomainsFrontend(frontend: FrontendSettings, { frontends }: BalancerConfig): boolean {
-  return findDomainsFrontend(frontends)?.[1] === frontend
+  return findFrontendForDomains(frontends)?.[1] === frontend
 }
 
 function buildHostAclTest(host: string): string {

@@ -24,7 +24,7 @@ export function replaceExpiredCertificates(
   const replace = (file: Attachment): Attachment => {
     if (file.kind !== 'certificate') return file
     const original = file.replaces ?? file
-    const replacement = findReplacement(original, acmeCertificates, nowMs)
+    const replacement = findReplacementCertificate(original, acmeCertificates, nowMs)
     return replacement === undefined ? original : { ...replacement, replaces: original }
   }
   return new Map([...files].map(([path, file]) => [path, replace(file)]))
@@ -34,7 +34,7 @@ export function replaceExpiredCertificates(
  * Finds a valid certificate that shares a domain with `file`. Returns undefined if there is none, or if
  * `file` isn't an expired certificate.
  */
-export function findReplacement(
+export function findReplacementCertificate(
   file: Attachment | undefined,
   candidates: Attachments,
   nowMs: number,
@@ -42,7 +42,9 @@ export function findReplacement(
   if (file?.kind !== 'certificate' || !hasExpired(file, nowMs)) return undefined
   return [...candidates.values()].find(
     (other): other is Certificate =>
-      other.kind === 'certificate' && isValid(other, nowMs) && haveCommonDomain(file, other),
+      other.kind === 'certificate' &&
+      isWithinValidityPeriod(other, nowMs) &&
+      haveCommonDomain(file, other),
   )
 }
 
@@ -55,7 +57,7 @@ export function hasExpired(file: Attachment, nowMs: number): boolean {
   return validity !== undefined && validity.endsAtMs <= nowMs + MARGIN_MS
 }
 
-function isValid(certificate: Certificate, nowMs: number): boolean {
+function isWithinValidityPeriod(certificate: Certificate, nowMs: number): boolean {
   return (certificate.validity?.startsAtMs ?? Infinity) <= nowMs && !hasExpired(certificate, nowMs)
 }
 

@@ -1,5 +1,5 @@
 import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/config.ts'
-import { AVOID_HOST_LUA, RESTORE_LINES, smallPoolRules } from './avoid-host.ts'
+import { AVOID_HOST_LUA, RESTORE_LINES, threeServerPoolRules } from './avoid-host.ts'
 import { TURN_LUA } from './request-limits.ts'
 
 /** Returns the lines for the `global` section that load Muster's Lua script. */
@@ -43,7 +43,7 @@ export function retryLimitLines(pool: string, retriesMax: number): string[] {
       `tcp-response content accept if ${IS_FULLY_BUFFERED} !{ bc_err gt 0 } { status 200:424 426:999 }`,
       watch,
     ]
-  const smallPool = smallPoolRules(pool)
+  const smallPool = threeServerPoolRules(pool)
   return [
     'http-request set-var(txn.muster_url) url32',
     smallPool.line,

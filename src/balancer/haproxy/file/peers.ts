@@ -18,7 +18,7 @@ export const LINKS_MAX = 15
  * Returns the peer name of a link, such as `link1`.
  * @param number from 1 to `LINKS_MAX`
  */
-export function linkName(number: number): string {
+export function linkPeerName(number: number): string {
   return `link${number}`
 }
 
@@ -34,14 +34,14 @@ export function peersLines(config: BalancerConfig): string[] {
     `peers ${PEERS}`,
     `    bind unix@${socketPaths(config).peers} mode 600${owner}`,
     `    server ${PEERS}`,
-    ...Array.from({ length: LINKS_MAX }, (_, i) => `    server ${linkName(i + 1)} unix@/dev/null`),
+    ...Array.from({ length: LINKS_MAX }, (_, i) => `    server ${linkPeerName(i + 1)} unix@/dev/null`),
   ]
 }
 
 /** Returns true if the configuration contains `peersLines`, and a stick table that uses those peers. */
 export function hasSharedTables(structure: ConfigStructure): boolean {
   const section = structure.find(({ title }) => title === `peers ${PEERS}`)
-  if (section?.lines.some(line => line.startsWith(`server ${linkName(1)} `)) !== true) return false
+  if (section?.lines.some(line => line.startsWith(`server ${linkPeerName(1)} `)) !== true) return false
   const isShared = (line: string) =>
     line.startsWith('stick-table ') && `${line} `.includes(` peers ${PEERS} `)
   return structure.some(({ lines }) => lines.some(isShared))

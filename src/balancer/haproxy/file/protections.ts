@@ -13,7 +13,7 @@ import { poolOf } from '../../pool/index.ts'
 import {
   type BalancerConfig,
   formatHttpsPortSuffix,
-  maintenancePath,
+  maintenanceMapPath,
   RATE_TABLE,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
@@ -44,7 +44,7 @@ export function protectionLines(name: string, pool: PoolSettings, config: Balanc
     ...(hasAccessRestrictions(pool) ? ambiguousPathLines(name, config) : []),
     ...allowListLines(pool),
     ...rateLimitLines(name, pool),
-    ...passwordLines(name, pool, config),
+    ...basicAuthLines(name, pool, config),
     ...maintenanceLines(name, pool, config),
     ...bodySizeLimitLines(pool),
     ...(pool.compress ? COMPRESSION : []),
@@ -226,7 +226,7 @@ function rateLimitLines(name: string, { rate_limit: limit }: PoolSettings): stri
  * `hideSecrets` recognizes its line. Only the first `Authorization` header is checked, so each request
  * allows only one guess.
  */
-function passwordLines(name: string, { basic_auth: users }: PoolSettings, config: BalancerConfig) {
+function basicAuthLines(name: string, { basic_auth: users }: PoolSettings, config: BalancerConfig) {
   if (users === null) return []
   const hashes = Object.entries(users).map(([user, password]) => {
     const credentials = Buffer.from(`${user}:${password}`).toString('base64')
@@ -257,7 +257,7 @@ function maintenanceLines(name: string, { error_page }: PoolSettings, config: Ba
     '<!doctype html><meta name=viewport content=width=device-width><title>Maintenance</title>' +
     '<h1>Down for maintenance</h1><p>%[var(txn.muster_maintenance),b64dec]'
   return [
-    `${SET_MAINTENANCE} str(${name}),map(${maintenancePath(config)})`,
+    `${SET_MAINTENANCE} str(${name}),map(${maintenanceMapPath(config)})`,
     `${WAIT_FOR_SMALL_BODY} ${IS_IN_MAINTENANCE}`,
     ...(error_page === null
       ? []

@@ -51,8 +51,9 @@ export async function compileTemplate(
     // HAProxy rejects a file whose last line doesn't end with a newline.
     return rendered.endsWith('\n') ? rendered : `${rendered}\n`
   }
-  const usesSlots = hasBlockOver(tree, ['slots']) && !hasBlockOver(tree, ['servers', 'addresses'])
-  const hasNoPlaceForMembers = !hasBlockOver(tree, ['slots', 'servers', 'addresses', 'members'])
+  const usesSlots =
+    loopsOverAnyList(tree, ['slots']) && !loopsOverAnyList(tree, ['servers', 'addresses'])
+  const hasNoPlaceForMembers = !loopsOverAnyList(tree, ['slots', 'servers', 'addresses', 'members'])
   const placeOf = (server: string) => locateServerLine(source, path, server)
   return Object.assign(render, { usesSlots, hasNoPlaceForMembers, placeOf })
 }
@@ -86,7 +87,7 @@ let lastParsed: ParsedTemplate | undefined
 async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Promise<ParsedTemplate> {
   if (lastParsed?.text === text) return lastParsed
   const handlebars = (await import('handlebars')).default.create()
-  if (isBuiltIn) reuseUnchangedItems(handlebars)
+  if (isBuiltIn) registerCachingEachHelper(handlebars)
   assertNotGoTemplate(text, path)
   // Use `parseWithoutProcessing`, because `parse` would strip whitespace that `compile` strips again.
   // `compile` gets a copy of the tree, because it modifies the tree.
@@ -101,7 +102,7 @@ async function parseTemplate(text: string, path: string, isBuiltIn: boolean): Pr
  * Makes each outermost `{{#each}}` cache the text that it rendered for each object. With 50 pools, a
  * change to one server then rerenders one pool instead of all 50.
  */
-function reuseUnchangedItems(handlebars: typeof Handlebars): void {
+function registerCachingEachHelper(handlebars: typeof Handlebars): void {
   const each = handlebars.helpers['each'] as (list: unknown, options: object) => string
   const texts = new WeakMap<object, Map<unknown, string>>()
   handlebars.registerHelper('each', function (this: unknown, list, options: Handlebars.HelperOptions) {
@@ -144,13 +145,13 @@ function callHandlebars<T>(path: string, call: () => T): T {
   }
 }
 
-function hasBlockOver(node: Node | undefined, lists: readonly string[]): boolean {
+function loopsOverAnyList(node: Node | undefined, lists: readonly string[]): boolean {
   if (node === undefined) return false
   // Take the last part of each path, so that both `{{#each ../slots}}` and `{{#slots}}` yield `slots`.
   const names = [...(node.params ?? []), node.path].map(part => part?.parts?.at(-1) ?? '')
   if (node.type === 'BlockStatement' && names.some(name => lists.includes(name))) return true
   const inner = [...(node.body ?? []), node.program, node.inverse]
-  return inner.some(child => hasBlockOver(child, lists))
+  return inner.some(child => loopsOverAnyList(child, lists))
 }
 
 /**
@@ -240,7 +241,7 @@ function collectNames(value: unknown): Names {
   if (Array.isArray(value)) return { [ITEM]: mergeNames(value.map(collectNames)) }
   const names: Record<string, Names> = {}
   for (const [name, inner] of Object.entries(value))
-    names[name] = name === 'settings' ? settingsNames(inner) : collectNames(inner)
+    names[name] = name === 'settings' ? collectSettingNames(inner) : collectNames(inner)
   return names
 }
 
@@ -248,7 +249,7 @@ function collectNames(value: unknown): Names {
  * Returns the names of the settings, and accepts any key nested inside them. Nested keys can't be
  * checked, because the same setting can be a map in one pool and null in another.
  */
-function settingsNames(settings: unknown): Names {
+function collectSettingNames(settings: unknown): Names {
   return Object.fromEntries(Object.keys(settings ?? {}).map(name => [name, 'any']))
 }
 
@@ -288,7 +289,7 @@ function checkMustacheStatement(node: Node, scopes: readonly Names[], path: stri
   // error here.
   if (param !== undefined || (node.hash?.pairs.length ?? 0) > 0)
     throw errorAt(node, path, `there is no helper ${name}`)
-  if (node.path !== undefined) resolveNames(node.path, scopes, path)
+  if (node.path !== undefined) resolvePathExpression(node.path, scopes, path)
 }
 
 function checkBlockStatement(node: Node, scopes: readonly Names[], path: string): void {
@@ -301,10 +302,10 @@ function checkBlockStatement(node: Node, scopes: readonly Names[], path: string)
     throw errorAt(node, path, `there is no helper ${name}`)
   if (isHelper && (param === undefined || others.length > 0))
     throw errorAt(node, path, `#${name} requires exactly one name`)
-  const names = resolveNames(param ?? node.path, scopes, path)
+  const names = resolvePathExpression(param ?? node.path, scopes, path)
   const isCondition = name === 'if' || name === 'unless'
   const isLoop = name === 'each' || isList(names) // {{#pools}} is a loop, too
-  const innerScopes = isCondition ? scopes : [...scopes, isLoop ? itemNames(names) : names]
+  const innerScopes = isCondition ? scopes : [...scopes, isLoop ? resolveLoopItemNames(names) : names]
   checkBlock(node.program, innerScopes, path)
   checkBlock(node.inverse, scopes, path) // the `{{else}}` branch
 }
@@ -313,7 +314,7 @@ function checkBlockStatement(node: Node, scopes: readonly Names[], path: string)
  * Resolves a path expression, and returns the names that are available on its value.
  * @throws TemplateError if the data has no such value
  */
-function resolveNames(node: Node, scopes: readonly Names[], path: string): Names {
+function resolvePathExpression(node: Node, scopes: readonly Names[], path: string): Names {
   if (node.type !== 'PathExpression') return 'none' // a string or number literal
   const parts = [...(node.parts ?? [])]
   let names = scopes[scopes.length - 1 - (node.depth ?? 0)]
@@ -347,7 +348,7 @@ function isList(names: Names): names is NameTree {
 }
 
 /** Returns the names that a template can use inside an `#each` over a list or a map. */
-function itemNames(names: Names): Names {
+function resolveLoopItemNames(names: Names): Names {
   if (typeof names === 'string') return names
   return isList(names) ? (names[ITEM] ?? 'none') : mergeNames(Object.values(names))
 }

@@ -43,7 +43,7 @@ export interface Observation extends RunningHaproxyState {
 const COMPARED_FIELDS = ['ip', 'port', 'weight', 'admin', 'isUp'] as const
 
 /** Returns true if two observations of HAProxy agree on everything that a plan depends on. */
-export function isSameHaproxy(before: Observation | undefined, now: Observation): boolean {
+export function isHaproxyStateUnchanged(before: Observation | undefined, now: Observation): boolean {
   if (before === undefined || before.workerPid !== now.workerPid || before.file !== now.file)
     return false
   // Maps, ACLs and certificates aren't compared here, so assume that they changed.
@@ -89,7 +89,7 @@ export function planChange(
   const { removed } = decided
   const servers = layout.filterByConfiguredPools(decided.servers)
   const { text, structure: config } = layout.renderFile(servers)
-  const targets = buildTargets(config, layout.createServerFinder(servers))
+  const targets = buildServerTargets(config, layout.createServerFinder(servers))
   addTargetsForRemovedServers(targets, observed, removed, layout)
   const wanted: DesiredHaproxyState = {
     config,
@@ -141,7 +141,7 @@ export function planWithoutReload({ wanted }: HaproxyChange, observed: Observati
  * Plans the runtime commands that update the slots of the backends in `running`, without rendering the
  * configuration file. Intended for the built-in template.
  */
-export function planForSlots(
+export function planSlotUpdates(
   running: RunningHaproxyState,
   { servers }: Pick<ServerDecisions, 'servers'>,
   layout: ServerLayout,
@@ -157,7 +157,7 @@ export function planForSlots(
         server === 'free'
           ? line
           : { ...line, ip: server.wanted.ip, port: server.wanted.port, weight: server.weight }
-      targets.set(line.key, buildTarget(next, server))
+      targets.set(line.key, buildServerTarget(next, server))
     }
   }
   return plan(running, { config: running.loaded, servers: targets })
@@ -190,7 +190,7 @@ export function computeChangeId({ text, plan: planned }: HaproxyChange): string 
  * Returns the commands that mark servers as down again after a reload, because a new HAProxy worker
  * initially assumes that all servers are up.
  */
-export function healthDownCommands(
+export function buildMarkDownAgainCommands(
   before: Observation,
   { servers, loaded }: Observation,
 ): RuntimeCommand[] {
@@ -203,18 +203,23 @@ export function healthDownCommands(
   })
 }
 
-function buildTargets(structure: ConfigStructure, findServer: ServerFinder): Map<string, ServerTarget> {
+function buildServerTargets(
+  structure: ConfigStructure,
+  findServer: ServerFinder,
+): Map<string, ServerTarget> {
   const targets = new Map<string, ServerTarget>()
   for (const { title, servers } of structure) {
     const findInBackend = findServer(sectionName(title))
-    for (const line of servers) targets.set(line.key, buildTarget(line, findInBackend(line)))
+    for (const line of servers) targets.set(line.key, buildServerTarget(line, findInBackend(line)))
   }
   const conditional = structure.flatMap(({ conditionalServers }) => conditionalServers)
   for (const [key, lines] of groupBy(conditional, line => line.key)) {
     // A line outside any `.if` takes precedence over the server's lines inside one.
     if (targets.has(key)) continue
     const findInBackend = findServer(backendOf(key))
-    const target = mergeConditionalTargets(lines.map(line => buildTarget(line, findInBackend(line))))
+    const target = mergeConditionalTargets(
+      lines.map(line => buildServerTarget(line, findInBackend(line))),
+    )
     if (target !== undefined) targets.set(key, target)
   }
   return targets
@@ -243,7 +248,7 @@ function mergeConditionalTargets([first, ...others]: readonly ServerTarget[]):
  */
 const UNCHANGED_SETTINGS = { ip: undefined, port: undefined, weight: undefined, maxconn: undefined }
 
-function buildTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
+function buildServerTarget(line: ServerLine, server: ServerOnLine): ServerTarget {
   const { ip, port, weight, maxconn } = line
   if (server === 'unmanaged') {
     // Leave the weight alone if `agent-check` controls it.

@@ -193,7 +193,7 @@ export class ServerLayout {
    */
   createServerFinder(servers: readonly Readonly<Server>[]): ServerFinder {
     if (!this.usesSlots)
-      return createFinderByLine(withoutServersAwaitingProbe(servers), this.staticServers())
+      return createServerLineMatcher(withoutServersAwaitingProbe(servers), this.staticServers())
     const bySlot = new Map(
       servers.map(server => [this.#slots.get(server.wanted.pool)?.slotOf(server.endpoint), server]),
     )
@@ -267,7 +267,7 @@ function withoutServersAwaitingProbe(
  * - If several servers match, the first one is used.
  * - A static line with `disabled` matches no server, so that it stays disabled.
  */
-function createFinderByLine(
+function createServerLineMatcher(
   servers: readonly Readonly<Server>[],
   statics?: StaticServers,
 ): ServerFinder {
@@ -392,7 +392,7 @@ export class SlotMap {
         this.growTo(computeSlotCount(this.#byOccupant.size + 1))
         this.#hasRunOut = true
       }
-      slot = this.#chooseFree(endpoint)
+      slot = this.#chooseFreeSlot(endpoint)
       this.#occupy(slot, endpoint)
     }
     slot.member = member
@@ -439,7 +439,7 @@ export class SlotMap {
     this.#byOccupant.set(endpoint, slot)
   }
 
-  #chooseFree(endpoint: string): Slot {
+  #chooseFreeSlot(endpoint: string): Slot {
     const isFree = (slot: Slot | undefined) => slot?.occupant === undefined
     if (this.#free === undefined) {
       const bestLast = this.#slots

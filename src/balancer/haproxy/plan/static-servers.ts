@@ -41,18 +41,18 @@ export class StaticServers {
     this.#render = render
     // Render the template with fictitious members. The `server` lines that don't refer to one of them
     // are the static lines.
-    const { text, samples } = renderSample(render, config)
+    const { text, samples } = renderWithSampleServers(render, config)
     const poolOn = ({ ip, ipWithoutPort, name }: ServerLine) =>
       samples.find(sample => sample.ip === (ip ?? ipWithoutPort) || sample.name === name)?.pool
     const isStatic = (line: ServerLine) => poolOn(line) === undefined
     for (const section of parseStructure(text)) {
       const { title, servers, conditionalServers } = section
       const all = [...servers, ...conditionalServers]
-      for (const line of all.filter(isStatic)) this.#reserve(line)
+      for (const line of all.filter(isStatic)) this.#reserveIdentifiers(line)
       const backend = {
         lines: servers.filter(isStatic),
         conditional: conditionalServers.filter(isStatic),
-        numbered: this.#reserveNumbered(section),
+        numbered: this.#reserveServerTemplateNames(section),
       }
       const pools = [...new Set(all.flatMap(line => poolOn(line) ?? []))]
       for (const pool of pools) this.#byPool.set(pool, [...(this.#byPool.get(pool) ?? []), backend])
@@ -114,7 +114,7 @@ export class StaticServers {
     return this.#render.placeOf?.(first.key) ?? first.key
   }
 
-  #reserve({ key, name, rest }: ServerLine): void {
+  #reserveIdentifiers({ key, name, rest }: ServerLine): void {
     this.keys.add(key)
     this.#names.add(name)
     const valueOf = (option: string) => new RegExp(`(?:^| )${option} (\\S+)`).exec(rest)?.[1]
@@ -124,7 +124,7 @@ export class StaticServers {
     if (id !== undefined) this.ids.add(Number(id))
   }
 
-  #reserveNumbered({ title, lines }: Section): Backend['numbered'] {
+  #reserveServerTemplateNames({ title, lines }: Section): Backend['numbered'] {
     return lines.flatMap(line => {
       const [keyword, prefix = '', range = ''] = line.split(' ')
       if (keyword !== 'server-template') return []
@@ -157,7 +157,7 @@ function createLineMatcher({ host, ip, port }: Member): (line: ServerLine) => bo
  * Renders a template with one sample member in each pool.
  * @throws TemplateError
  */
-export function renderSample(render: Render, config: BalancerConfig) {
+export function renderWithSampleServers(render: Render, config: BalancerConfig) {
   const samples = Object.keys(config.pools).map(createSampleServer)
   return { samples, text: render(buildTemplateData(config, samples, new Map(), 1)) }
 }

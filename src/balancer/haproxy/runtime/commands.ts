@@ -158,7 +158,7 @@ export function parseServersState(
  * Removes the `srv_time_since_last_change` column from the response to `show servers state`, so that
  * two responses are identical unless a server has changed.
  */
-export function withoutAges(text: string): string {
+export function withoutTimeSinceLastChange(text: string): string {
   return text.replace(/(\n(?:[^ \n]+ ){9})\d+/g, '$1')
 }
 

@@ -210,7 +210,7 @@ export function parseSessionAges(text: string): Map<string, number[]> {
  * Parses the response to `show sess`.
  * @returns The age of each client's oldest session in milliseconds, keyed by the client's `ip:port`.
  */
-export function parseClientAges(text: string): Map<string, number> {
+export function parseSessionAgesByClient(text: string): Map<string, number> {
   const ages = new Map<string, number>()
   for (const [, client = '', age = ''] of text.matchAll(
     /^0x[0-9a-f]+: proto=tcpv[46] src=(\S+) .*?\bage=(\w+)/gm,

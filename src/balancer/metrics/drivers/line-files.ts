@@ -32,7 +32,7 @@ export class LineFiles {
    */
   append(line: string): Promise<void> {
     return this.#jobs.run(async () => {
-      const size = (this.#size ??= await this.#measure())
+      const size = (this.#size ??= await this.#measureNewFile())
       if (size.lines >= this.#limits.linesMax || size.bytes >= this.#limits.bytesMax) {
         await rename(this.#paths.new, this.#paths.old).catch(ignoreMissingFile)
         Object.assign(size, { lines: 0, bytes: 0 })
@@ -56,7 +56,7 @@ export class LineFiles {
     })
   }
 
-  async #measure() {
+  async #measureNewFile() {
     const size = { lines: 0, bytes: 0 }
     await readLines(this.#paths.new, line => {
       size.lines++

@@ -70,7 +70,9 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
       ? [{ url, outcome: 'blocked', result: 'its domain does not resolve to an address' }]
       : [{ url, outcome: 'unclear', result: 'DNS does not answer' }]
   }
-  return await Promise.all(ips.map(async ip => ({ url, ip, ...(await probeAt(url, ip, options)) })))
+  return await Promise.all(
+    ips.map(async ip => ({ url, ip, ...(await probeSiteAtIp(url, ip, options)) })),
+  )
 }
 
 /**
@@ -79,7 +81,7 @@ export async function probeSite(url: string, options: ProbeOptions = {}): Promis
  * The first mark is a random string, which the probe sends in a request that HAProxy answers itself.
  * The second is the page's request ID, which isn't enough on its own because a CDN can replace it.
  */
-async function probeAt(
+async function probeSiteAtIp(
   site: string,
   ip: string,
   { mayWake, sites = [], signal: callerSignal }: ProbeOptions,
@@ -187,7 +189,7 @@ function classifyResponse(last: Awaited<ReturnType<typeof followRedirects>>, fir
     return { outcome: 'good', result: 'the load balancer answered without waking a service' }
   if (isLoop) return { status, outcome: 'bad', result: `a redirect loop at ${url.pathname}` }
   const target = status >= 300 && status < 400 ? URL.parse(headers.location ?? '', url.href) : null
-  if (target !== null && isOnUsersMachine(target) && target.hostname !== first.hostname)
+  if (target !== null && isLocalhostUrl(target) && target.hostname !== first.hostname)
     return { status, outcome: 'bad', result: `${status}, which sends users to ${target.host}` }
   // A response with `cf-mitigated` is only Cloudflare's browser challenge, so it doesn't count as an
   // error.
@@ -197,7 +199,7 @@ function classifyResponse(last: Awaited<ReturnType<typeof followRedirects>>, fir
   return { status, outcome: isGood ? 'good' : 'bad', result }
 }
 
-function isOnUsersMachine(url: URL): boolean {
+function isLocalhostUrl(url: URL): boolean {
   const host = hostnameOf(url)
   return host === 'localhost' || (isIP(host) !== 0 && (isLoopback(host) || isWildcard(host)))
 }

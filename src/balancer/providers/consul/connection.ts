@@ -9,7 +9,7 @@ import {
   readToken,
   parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
-import { basicAuthHeader, readToolTls } from '../drivers/hashicorp.ts'
+import { basicAuthHeader, readConsulOrNomadTls } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 8500
@@ -28,7 +28,7 @@ export async function readConsulConnection({ settings, env }: RegistryAccess): P
     parseRemoteAddress(address, PORT, needsTls || hasTlsSettings(consulSettings)),
   )
   const tls = endpoints.some(({ usesTls }) => usesTls)
-    ? await readToolTls('CONSUL', consulSettings, env)
+    ? await readConsulOrNomadTls('CONSUL', consulSettings, env)
     : {}
   const tokenFile = consulSettings.token_file ?? env['CONSUL_HTTP_TOKEN_FILE']
   const token = await readToken(tokenFile, env['CONSUL_HTTP_TOKEN'])

@@ -99,7 +99,7 @@ class ConsulRegistry implements Registry {
     const unknown = isFiltered ? rights : `nothing has registered it, or ${rights}`
     const whyEmpty = all.length > 0 ? 'no instance has all the tags in from.consul.tags' : unknown
     return planRemovalSteps(
-      { entries: this.#withLastResort(listed), refused, whyEmpty, isScaledToZero },
+      { entries: this.#keepUncheckedIfNoneReady(listed), refused, whyEmpty, isScaledToZero },
       [
         ...asDraining(stopped, 'says that Nomad is stopping it'),
         ...asDraining(untagged, 'no longer lists it with the required tag'),
@@ -137,7 +137,7 @@ class ConsulRegistry implements Registry {
    * decision to HAProxy's health checks. An instance whose Consul check has actually run and failed is
    * still drained.
    */
-  #withLastResort(listed: readonly ConsulInstance[]): readonly Entry[] {
+  #keepUncheckedIfNoneReady(listed: readonly ConsulInstance[]): readonly Entry[] {
     const serving = listed.filter(({ state }) => state !== 'draining')
     if (serving.length > 0) {
       this.#served = new Set(serving.map(instance => this.#toAddress(instance)))

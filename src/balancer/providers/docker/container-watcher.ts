@@ -218,12 +218,14 @@ export class ContainerWatcher {
   /**
    * Describes each container that has labels, with its routes. If a container gets no requests, the
    * description says why.
-   * @param isForOthers true to describe the containers as load balancers on other hosts see them
+   * @param isForOtherHosts true to describe the containers as load balancers on other hosts see them
    */
-  containers(isForOthers = false): LabeledContainer[] {
+  containers(isForOtherHosts = false): LabeledContainer[] {
     return this.#containers
       .slice(0, CONTAINERS_MAX)
-      .map(container => describeLabeledContainer(container, this.#runs.get(container.id), isForOthers))
+      .map(container =>
+        describeLabeledContainer(container, this.#runs.get(container.id), isForOtherHosts),
+      )
   }
 
   /**

@@ -97,7 +97,7 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
  * Returns an alert if containers on this host have routes that other load balancers can't fetch because
  * there is no cluster key.
  */
-export function routeAlerts(
+export function listUnsharedRouteAlerts(
   containers: ContainerWatcher | undefined,
   serf: Pick<Serf, 'local' | 'members'>,
   hasClusterKey: boolean,

@@ -274,7 +274,7 @@ export function describeLabeledContainer(
     name: sanitizeLabelText(name),
     project: project && sanitizeLabelText(project),
     service: service && sanitizeLabelText(service),
-    image: image && sanitizeLabelText(withTag(image)),
+    image: image && sanitizeLabelText(withDefaultImageTag(image)),
     health,
     notes: notes.slice(0, NOTES_MAX).map(note => note.slice(0, TEXT_CHARS_MAX)),
     ports: isRefused ? [...ports, { routes: unserved, reason }] : ports,
@@ -339,7 +339,7 @@ function parseComposeNames(labels: Readonly<Record<string, string>>) {
   }
 }
 
-function withTag(image: string): string {
+function withDefaultImageTag(image: string): string {
   return /[:@][^/]*$/.test(image) || /^[0-9a-f]{12,}$/.test(image) ? image : `${image}:latest`
 }
 

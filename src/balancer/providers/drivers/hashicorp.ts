@@ -5,7 +5,7 @@
 import { readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf } from '../../../base/tools/index.ts'
-import { readSmallFile, readTls, type Tls } from '../../../base/outbound/index.ts'
+import { readSmallFile, readTlsFiles, type Tls } from '../../../base/outbound/index.ts'
 
 const CA_FILES_MAX = 1_000
 
@@ -14,9 +14,9 @@ type Env = Readonly<Record<string, string | undefined>>
 /**
  * Reads the TLS files for Consul or Nomad. A setting in `settings` overrides its environment variable.
  */
-export async function readToolTls(
+export async function readConsulOrNomadTls(
   tool: 'CONSUL' | 'NOMAD',
-  settings: Parameters<typeof readTls>[0],
+  settings: Parameters<typeof readTlsFiles>[0],
   env: Env,
 ): Promise<Tls> {
   const {
@@ -27,7 +27,7 @@ export async function readToolTls(
   } = settings
   if ((cert_file === undefined) !== (key_file === undefined))
     throw new Error(`${tool}_CLIENT_CERT and ${tool}_CLIENT_KEY must be set together`)
-  const tls = await readTls({ ca_file, cert_file, key_file, server_name })
+  const tls = await readTlsFiles({ ca_file, cert_file, key_file, server_name })
   const directory = env[`${tool}_CAPATH`]
   if (tls.ca !== undefined || directory === undefined) return tls
   return { ...tls, ca: await readCaCertificates(directory, `${tool}_CAPATH`) }

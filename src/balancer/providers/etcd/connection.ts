@@ -5,7 +5,7 @@ import {
   type Credentials,
   readBooleanEnv,
   readLogin,
-  readTls,
+  readTlsFiles,
   parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
@@ -35,7 +35,7 @@ export async function buildEtcdConnection(access: RegistryAccess): Promise<Conne
   return {
     secret: hasSecret ? { users: ['etcd'], file: settings.etcd?.password_file } : undefined,
     endpoints: chooseAddresses(access).map(address => parseRemoteAddress(address, PORT, usesTls)),
-    tls: { ...(await readTls(files)), skipsVerify },
+    tls: { ...(await readTlsFiles(files)), skipsVerify },
     // Without this header, an etcd member that is partitioned from the others keeps a watch open
     // without sending anything.
     headers: { 'grpc-metadata-hasleader': 'true' },

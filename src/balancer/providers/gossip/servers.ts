@@ -101,7 +101,10 @@ export class ServerView {
           member,
           'the limit on the number of servers, in total or per IP address, has been reached',
         )
-      const memberServers = this.#mergeWithWithdrawn(member, hasRoom ? this.#readTags(member) : [])
+      const memberServers = this.#mergeWithWithdrawn(
+        member,
+        hasRoom ? this.#readServersFromTags(member) : [],
+      )
       // A member that is over the limit has just had its servers listed as withdrawn, so it can now be
       // forgotten. Otherwise, every member that an attacker invents would keep up to 64 withdrawn
       // servers in the list.
@@ -176,7 +179,7 @@ export class ServerView {
     return [...all.values()]
   }
 
-  #readTags(member: SerfMember): WantedServer[] {
+  #readServersFromTags(member: SerfMember): WantedServer[] {
     const { endpoints, refused } = readEndpoints(member, this.#settings.plain_pool)
     for (const reason of refused) this.#reportInvalid(member, reason)
     if (endpoints.length === 0) return []

@@ -47,7 +47,7 @@ export class KubernetesApi {
       // mistaken for a missing object.
       if (failure instanceof StatusError && failure.findInBody(/"reason": ?"NotFound"/))
         return undefined
-      throw await this.#addAdvice(failure, `get ${resource}`)
+      throw await this.#addAdviceToError(failure, `get ${resource}`)
     }
   }
 
@@ -61,7 +61,7 @@ export class KubernetesApi {
       const { value } = await this.#client.requestJson({ path, query, signal }, List)
       return { items: value.items ?? [], version: value.metadata.resourceVersion }
     } catch (failure) {
-      throw await this.#addAdvice(failure, `list ${resource}`)
+      throw await this.#addAdviceToError(failure, `list ${resource}`)
     }
   }
 
@@ -80,7 +80,7 @@ export class KubernetesApi {
     try {
       yield* this.#client.watch({ path, query, timeoutMs: given.timeoutSeconds * 1_500, signal }, event)
     } catch (failure) {
-      throw await this.#addAdvice(failure, `watch ${resource}`)
+      throw await this.#addAdviceToError(failure, `watch ${resource}`)
     }
   }
 
@@ -91,7 +91,7 @@ export class KubernetesApi {
     try {
       await this.#client.requestJson(request, z.object({ kind: z.literal('Scale') }))
     } catch (failure) {
-      throw await this.#addAdvice(failure, 'patch deployments/scale')
+      throw await this.#addAdviceToError(failure, 'patch deployments/scale')
     }
   }
 
@@ -104,7 +104,7 @@ export class KubernetesApi {
     return `${GROUPS[resource]}/${parts.map(encodeURIComponent).join('/')}`
   }
 
-  async #addAdvice(cause: unknown, permission: string): Promise<unknown> {
+  async #addAdviceToError(cause: unknown, permission: string): Promise<unknown> {
     const { env } = this.#access
     if (!(cause instanceof StatusError)) {
       const hasProxy = (env['HTTPS_PROXY'] ?? env['https_proxy']) !== undefined

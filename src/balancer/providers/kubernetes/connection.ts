@@ -7,7 +7,7 @@ import { join } from 'node:path'
 import {
   type Connection,
   readSmallFile,
-  readTls,
+  readTlsFiles,
   readToken,
   parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
@@ -34,7 +34,7 @@ export async function connectToKubernetes(
       'cannot find the API server, because no kubeconfig specifies one and the agent is not running in a pod; set providers.kubernetes.kubeconfig',
     )
   const endpoints = addresses.map(address => parseRemoteAddress(address, 6443, true))
-  const configuredTls = await readTls(kubeSettings)
+  const configuredTls = await readTlsFiles(kubeSettings)
   const token = await readToken(kubeSettings.token_file)
   // Like kubectl, don't send the kubeconfig's credentials over a connection without TLS.
   const profileAuthorization = endpoints.every(({ usesTls }) => usesTls)

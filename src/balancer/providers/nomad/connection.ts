@@ -8,7 +8,7 @@ import {
   readToken,
   parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
-import { basicAuthHeader, readToolTls } from '../drivers/hashicorp.ts'
+import { basicAuthHeader, readConsulOrNomadTls } from '../drivers/hashicorp.ts'
 import type { RegistryAccess } from '../provider.ts'
 
 const PORT = 4646
@@ -23,7 +23,7 @@ export async function connectToNomad({ settings, env }: RegistryAccess): Promise
     parseRemoteAddress(address, PORT, hasTlsSettings(nomadSettings)),
   )
   const tls = endpoints.some(({ usesTls }) => usesTls)
-    ? await readToolTls('NOMAD', nomadSettings, env)
+    ? await readConsulOrNomadTls('NOMAD', nomadSettings, env)
     : {}
   const token = await readToken(nomadSettings.token_file, env['NOMAD_TOKEN'])
   const hasSecret = (token ?? env['NOMAD_HTTP_AUTH']) !== undefined

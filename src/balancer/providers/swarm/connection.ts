@@ -9,7 +9,7 @@ import {
   hasTlsSettings,
   type Connection,
   readSmallFile,
-  readTls,
+  readTlsFiles,
   type Tls,
   parseRemoteAddress,
 } from '../../../base/outbound/index.ts'
@@ -41,7 +41,7 @@ export async function connectToSwarm(access: RegistryAccess): Promise<Connection
     return parseRemoteAddress(address, usesTls ? TLS_PORT : PLAIN_PORT, usesTls)
   })
   if (!endpoints.some(endpoint => endpoint.usesTls)) return { endpoints, tls: {}, headers: {} }
-  const tls = await readTls(swarmSettings)
+  const tls = await readTlsFiles(swarmSettings)
   return { endpoints, tls: isTlsInEnv ? await addDockerCertFiles(tls, env) : tls, headers: {} }
 }
 

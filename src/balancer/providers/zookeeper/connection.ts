@@ -7,7 +7,7 @@ import {
   type RemoteAddress,
   type Credentials,
   readLogin,
-  readTls,
+  readTlsFiles,
   type SecretRecipients,
   type Tls,
   parseRemoteAddress,
@@ -46,5 +46,11 @@ export async function readEnsembleSettings({ settings }: RegistryAccess): Promis
   if (other !== undefined)
     throw new Error(`providers.zookeeper.address has two chroots, ${chroot} and ${other}`)
   const secret = { users: ['zookeeper'], file: zookeeper.password_file }
-  return { endpoints, chroot, secret, tls: await readTls(zookeeper), login: await readLogin(zookeeper) }
+  return {
+    endpoints,
+    chroot,
+    secret,
+    tls: await readTlsFiles(zookeeper),
+    login: await readLogin(zookeeper),
+  }
 }

@@ -58,8 +58,8 @@ export function parseNginxProxyVariables(container: ContainerFacts): ParsedLabel
   const problems: LabelProblem[] = []
   const report = (label: string, problem: string) =>
     void problems.push({ label, problem, isRefusal: true })
-  const rest = listUnhandledNames(container)
-  const hosts = parseHosts(env, report)
+  const rest = listUnhandledLabelsAndVariables(container)
+  const hosts = parseVirtualHosts(env, report)
   const path = prefix === '/' || prefix.startsWith('~') ? undefined : `${prefix}*`
   const routes = hosts.map(host => ({ host, path }))
   const refuse = (label: string, problem: string): ParsedLabels => {
@@ -89,7 +89,7 @@ export function parseNginxProxyVariables(container: ContainerFacts): ParsedLabel
 }
 
 /** Lists the container's nginx-proxy labels and environment variables that Muster doesn't handle. */
-function listUnhandledNames({ env, labels }: ContainerFacts): string[] {
+function listUnhandledLabelsAndVariables({ env, labels }: ContainerFacts): string[] {
   return [
     ...Object.keys(labels).filter(name => NGINX_PROXY_NAME.test(name)),
     ...Object.keys(env).filter(
@@ -99,7 +99,7 @@ function listUnhandledNames({ env, labels }: ContainerFacts): string[] {
 }
 
 /** Returns the domains that the container asks for, and reports unsupported patterns. */
-function parseHosts(
+function parseVirtualHosts(
   env: ContainerFacts['env'],
   report: (label: string, problem: string) => void,
 ): string[] {

@@ -63,9 +63,9 @@ export function parseContainerLabels(container: ContainerFacts): ParsedLabels {
     ...findInheritedNames(labels, image?.labels),
     ...findInheritedNames(env, image?.env),
   ]
-  const names = listRoutingNames({
-    labels: omitNames(labels, inherited),
-    env: omitNames(env, inherited),
+  const names = listRoutingLabelsAndVariables({
+    labels: omitKeys(labels, inherited),
+    env: omitKeys(env, inherited),
   })
   const hasOwnRule = names.some(name => /^traefik\.http\.routers\..*\.rule$/i.test(name))
   const isSwitch = (name: string) =>
@@ -74,8 +74,8 @@ export function parseContainerLabels(container: ContainerFacts): ParsedLabels {
   if (names.includes('muster.agent')) return EMPTY_PARSED_LABELS // skip containers that a Muster agent runs itself
   const withoutInherited = {
     ...container,
-    labels: omitNames(labels, ignored),
-    env: omitNames(env, ignored),
+    labels: omitKeys(labels, ignored),
+    env: omitKeys(env, ignored),
   }
   const kinds = LABEL_DIALECTS.filter(kind => names.some(name => kind.names.test(name)))
   const readings = kinds.map(kind => ({ ...kind, reading: kind.read(withoutInherited) }))
@@ -101,7 +101,7 @@ export function parseContainerLabels(container: ContainerFacts): ParsedLabels {
   ])
 }
 
-function omitNames(all: ContainerFacts['labels'], names: readonly string[]): ContainerFacts['labels'] {
+function omitKeys(all: ContainerFacts['labels'], names: readonly string[]): ContainerFacts['labels'] {
   const leftOut = new Set(names)
   return Object.fromEntries(Object.entries(all).filter(([name]) => !leftOut.has(name)))
 }
@@ -122,12 +122,15 @@ function limitProblems(problems: readonly LabelProblem[]): readonly LabelProblem
 /**
  * Returns the names of the labels and environment variables that belong to one of the tools in `LABEL_DIALECTS`.
  */
-function listRoutingNames({ labels, env }: Pick<ContainerFacts, 'labels' | 'env'>): string[] {
+function listRoutingLabelsAndVariables({
+  labels,
+  env,
+}: Pick<ContainerFacts, 'labels' | 'env'>): string[] {
   const variables = Object.keys(env).filter(name => name.startsWith('VIRTUAL_') && env[name] !== '')
-  return [...Object.keys(labels), ...variables].filter(isRoutingName)
+  return [...Object.keys(labels), ...variables].filter(isRoutingLabelOrVariable)
 }
 
-function isRoutingName(name: string): boolean {
+function isRoutingLabelOrVariable(name: string): boolean {
   return LABEL_DIALECTS.some(({ names }) => names.test(name))
 }
 
@@ -141,7 +144,7 @@ function findInheritedNames(
   imageValues: ContainerFacts['labels'] = {},
 ): string[] {
   return Object.keys(containerValues).filter(
-    name => isRoutingName(name) && containerValues[name] === imageValues[name],
+    name => isRoutingLabelOrVariable(name) && containerValues[name] === imageValues[name],
   )
 }
 

@@ -129,7 +129,7 @@ export class SharedAddress {
    * they finish.
    * @param canWork false if required programs or privileges are missing
    */
-  apply(wanted: WantedVip, facts: AddressFacts, canWork: boolean, nowMs: number): void {
+  applyElectionDecision(wanted: WantedVip, facts: AddressFacts, canWork: boolean, nowMs: number): void {
     const { ip, place, election } = this
     const { isVerified, isDraining } = election.memory
     this.#wanted = wanted

@@ -52,7 +52,7 @@ export class HookedAddress {
    * Applies the election's decision.
    * @param canWork false if required programs or privileges are missing
    */
-  apply(wanted: WantedVip, _: AddressFacts, canWork: boolean, nowMs: number): void {
+  applyElectionDecision(wanted: WantedVip, _: AddressFacts, canWork: boolean, nowMs: number): void {
     const { settings, domains, node, split } = this.#deps
     const { ip } = this
     if (canWork && ip !== DNS) this.#reconcileInterfaces(nowMs)

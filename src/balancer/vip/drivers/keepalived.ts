@@ -24,7 +24,7 @@ import {
   processCheckScriptText,
   keepalivedText,
   toInstanceName,
-  priorityText,
+  priorityFileText,
 } from '../config-text.ts'
 import type { AddressFacts } from '../view.ts'
 import { replaceRunFileSync } from './write-now.ts'
@@ -144,7 +144,7 @@ export class Keepalived {
    */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
-    replaceRunFileSync(this.#path(`${toInstanceName(ip)}.priority`), priorityText(priority))
+    replaceRunFileSync(this.#path(`${toInstanceName(ip)}.priority`), priorityFileText(priority))
     this.#priorities.set(ip, priority)
   }
 
@@ -266,7 +266,7 @@ export class Keepalived {
   }
 
   async #start(): Promise<void> {
-    await this.#readStates()
+    await this.#startReadingStateChanges()
     const [file, parent, child] = ['keepalived.conf', 'parent.pid', 'child.pid'].map(name =>
       this.#path(name),
     )
@@ -298,7 +298,7 @@ export class Keepalived {
    * Starts reading keepalived's state changes from a FIFO. The agent creates the FIFO, because if
    * keepalived created it, keepalived would replace it on every reload.
    */
-  async #readStates(): Promise<void> {
+  async #startReadingStateChanges(): Promise<void> {
     if (this.#fifo !== undefined) return
     const path = this.#path('states.fifo')
     if (this.memory.pid === undefined) rmSync(path, { force: true })

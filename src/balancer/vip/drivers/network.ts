@@ -3,7 +3,12 @@ import { createSocket } from 'node:dgram'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { networkInterfaces } from 'node:os'
 import { type Clock, probePort, runProgram, sleep } from '../../../base/tools/index.ts'
-import { toHostCidr, deleteTableText, toNftTableName, forwardingTableText } from '../config-text.ts'
+import {
+  toHostCidr,
+  deleteForwardingTableText,
+  toNftTableName,
+  forwardingTableText,
+} from '../config-text.ts'
 import { type HostAddress, isIpv6, type VipInterface } from '../place.ts'
 import type { Probes } from '../partition.ts'
 
@@ -181,7 +186,10 @@ export async function releaseAddress(ip: string): Promise<void> {
  * @param via where the table forwards packets to. If it is undefined, the table is deleted
  */
 export async function setForwardingTable(ip: string, via: VipInterface | undefined): Promise<void> {
-  await runProgram('nft', via === undefined ? deleteTableText(ip) : forwardingTableText(ip, via))
+  await runProgram(
+    'nft',
+    via === undefined ? deleteForwardingTableText(ip) : forwardingTableText(ip, via),
+  )
 }
 
 export function hasForwardingTable(ip: string): Promise<boolean> {

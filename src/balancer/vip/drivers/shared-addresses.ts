@@ -175,7 +175,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     this.#poller = new ReportPoller(others, deps.cluster.ask, clock, async (theirs, isNew, signal) => {
       if (isNew) this.wake()
       if (theirs.reached?.includes(node.name) === false && theirs.addresses.length > 0)
-        await deps.cluster.sendReport(theirs.node, await this.report(undefined), signal)
+        await deps.cluster.sendReport(theirs.node, await this.waitForReport(undefined), signal)
     })
     this.#detector = new PartitionDetector(others, { ...deps, probes: PROBES, wake: this.wake })
     this.#portChecks = new PortChecks(others, { ...deps, probes: PROBES })
@@ -221,7 +221,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     return this.#moves.add(listener)
   }
 
-  onTrafficArrival(listener: (arrival: TrafficTakeover) => void): () => void {
+  onTrafficTakeover(listener: (arrival: TrafficTakeover) => void): () => void {
     return this.#arrivals.add(listener)
   }
 
@@ -245,7 +245,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
    * Returns this load balancer's report in response to a long poll. Waits until the report's version
    * differs from `since`, but no longer than `REPORT_WAIT_MS`.
    */
-  async report(since: number | undefined): Promise<Report> {
+  async waitForReport(since: number | undefined): Promise<Report> {
     await this.#waitUntil(() => this.#version !== since, REPORT_WAIT_MS)
     return { ...this.#buildLocalReport(), version: this.#version }
   }
@@ -390,7 +390,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
     if (!(address instanceof HookedAddress)) return address?.election.isActive ? { to } : notActive
     const others = this.#balancer.others.listForAddress(ip, this.#deps.clock.nowMs())
     if (others.some(({ isFresh, role }) => isFresh && role === 'active')) return notActive
-    const left = address.failover.listDomainsLeftBehind(isForced)
+    const left = address.failover.listDomainsTakeoverWouldSkip(isForced)
     const health = this.#balancer.isUnreachable ? 'unreachable' : 'all-pools-empty'
     return left === undefined ? { code: 'move-to-worse', ip, to, health } : { to, left }
   }
@@ -447,7 +447,7 @@ export class VirtualIpController implements SharedAddresses, AsyncDisposable {
       const wanted = decided.get(ip)
       const facts = addresses.get(ip)
       if (wanted === undefined || facts === undefined) this.#removeAddress(address)
-      else address.apply(wanted, facts, canWork, nowMs)
+      else address.applyElectionDecision(wanted, facts, canWork, nowMs)
     }
     for (const { ip } of this.#listKeepalivedAddresses())
       this.#keepalived.setPriority(ip, decided.get(ip)?.priority ?? FAULT)

@@ -119,7 +119,7 @@ export class DockerClient {
    * @throws DockerError, DockerUnreachableError
    */
   async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
-    this.#version ??= this.#chooseVersion()
+    this.#version ??= this.#chooseApiVersion()
     const version = await this.#version.catch((failure: unknown) => {
       this.#version = undefined // the next request tries again
       throw failure
@@ -127,7 +127,7 @@ export class DockerClient {
     return await this.#send(method, `/v${version}${path}`, options)
   }
 
-  async #chooseVersion(): Promise<string> {
+  async #chooseApiVersion(): Promise<string> {
     const text = await this.#read(await this.#send('GET', '/version', { timeoutMs: VERSION_MS_MAX }))
     const { MinAPIVersion: oldest = API_VERSION } = this.#parse(text, Version, '/version')
     return Number(oldest.split('.')[1]) > Number(API_VERSION.split('.')[1]) ? oldest : API_VERSION

@@ -22,7 +22,7 @@ import type {
   PoolServer,
 } from '../records.ts'
 import { loadEventLog } from './loading.ts'
-import { type PastPools, readPage, readPools } from './reading.ts'
+import { type PastPools, readPage, readPoolsAt } from './reading.ts'
 import { type EventLogConfig, type OpenFile, openFile, SegmentWriter } from './segment-writer.ts'
 
 export interface EventLogDeps {
@@ -197,7 +197,7 @@ export class EventLog implements AsyncDisposable {
   read(query: EventLogQuery): Promise<EventLogPage> {
     const onError = (path: string, failure: unknown) =>
       this.#deps.log.warn({ path, reason: messageOf(failure) }, 'part of the event log cannot be read')
-    return this.#readWhenWritten(() => readPage(this.#writer.segments, query, onError))
+    return this.#readAfterFlush(() => readPage(this.#writer.segments, query, onError))
   }
 
   /**
@@ -207,7 +207,7 @@ export class EventLog implements AsyncDisposable {
    * @throws if the event log's files cannot be read
    */
   poolsAt(ms: number): Promise<PastPools | undefined> {
-    return this.#readWhenWritten(() => readPools(this.#writer.segments, ms))
+    return this.#readAfterFlush(() => readPoolsAt(this.#writer.segments, ms))
   }
 
   /** Waits until every appended record has been either written or dropped. */
@@ -254,7 +254,7 @@ export class EventLog implements AsyncDisposable {
    * Waits for the queued records to be written, and then calls `read`. Only one read runs at a time, to
    * limit memory use.
    */
-  #readWhenWritten<T>(read: () => Promise<T>): Promise<T> {
+  #readAfterFlush<T>(read: () => Promise<T>): Promise<T> {
     return this.#reads.run(() => this.#waitBriefly(this.flush()).then(read))
   }
 

@@ -1,5 +1,5 @@
 import { makeDirectory, messageOf } from '../../tools/index.ts'
-import { decodeLine, readHead } from '../line.ts'
+import { decodeLine, parseRecordHead } from '../line.ts'
 import { Pools } from '../pools.ts'
 import { changesPools, readFirstSnapshot, replaySegment } from './reading.ts'
 import { readLines, listSegments, type Segment } from './segments.ts'
@@ -69,7 +69,7 @@ async function readNewestSegment(segment: Segment): Promise<NewestSegment> {
     for (const { bytes, endOffset, isIncomplete } of lines) {
       if (isIncomplete) continue
       completeBytes = endOffset
-      const head = readHead(bytes)
+      const head = parseRecordHead(bytes)
       if (head === undefined) {
         result.damagedLines++
         continue

@@ -1,5 +1,5 @@
 import { hasCode } from '../../tools/index.ts'
-import { decodeLine, readHead } from '../line.ts'
+import { decodeLine, parseRecordHead } from '../line.ts'
 import { Pools } from '../pools.ts'
 import { type EventLogPage, type EventLogQuery, PageBuilder } from '../query.ts'
 import type { LastAgentEvent, AnyRecord, PoolServer, SnapshotRecord } from '../records.ts'
@@ -24,7 +24,7 @@ export async function readPage(
 ): Promise<EventLogPage> {
   const builder = new PageBuilder(query)
   const candidates = segments.filter((segment, i) =>
-    mayContain(segment, query, segments[i + 1]?.firstIndex),
+    mayContainMatches(segment, query, segments[i + 1]?.firstIndex),
   )
   for (const { path } of builder.keepsOldest ? candidates : candidates.reverse()) {
     try {
@@ -41,7 +41,7 @@ export async function readPage(
 async function readSegmentIntoPage(builder: PageBuilder, path: string): Promise<void> {
   for await (const lines of readLines(path)) {
     for (const { bytes, isIncomplete } of lines) {
-      const head = readHead(bytes)
+      const head = parseRecordHead(bytes)
       if (head !== undefined) builder.add(bytes, head)
       else if (!isIncomplete) builder.damaged++ // an incomplete line may still be being written
     }
@@ -53,7 +53,7 @@ async function readSegmentIntoPage(builder: PageBuilder, path: string): Promise<
  * Returns true if the segment may contain records that match the query.
  * @param nextFirstIndex the first index of the next segment. Omit it if there is no next segment
  */
-function mayContain(
+function mayContainMatches(
   segment: Segment,
   query: EventLogQuery,
   nextFirstIndex = Number.POSITIVE_INFINITY,
@@ -69,7 +69,7 @@ function mayContain(
  * occurred twice, the later occurrence is used.
  * @returns undefined if the event log has no records from that time
  */
-export async function readPools(
+export async function readPoolsAt(
   currentSegments: readonly Segment[],
   ms: number,
 ): Promise<PastPools | undefined> {
@@ -115,7 +115,7 @@ export async function replaySegment(
   let pending: AnyRecord[] = []
   for await (const lines of readLines(path))
     for (const { bytes } of lines) {
-      const head = readHead(bytes)
+      const head = parseRecordHead(bytes)
       if (head === undefined || !changesPools(head.kind)) continue
       const record = decodeLine(bytes)
       if (record === undefined) continue
@@ -139,7 +139,7 @@ export async function readFirstSnapshot(path: string): Promise<SnapshotRecord | 
   for await (const lines of readLines(path)) {
     const bytes = lines[0]?.bytes
     if (bytes === undefined) continue
-    const record = readHead(bytes)?.kind === 'snapshot' ? decodeLine(bytes) : undefined
+    const record = parseRecordHead(bytes)?.kind === 'snapshot' ? decodeLine(bytes) : undefined
     return record?.kind === 'snapshot' ? record : undefined
   }
   return undefined

@@ -84,7 +84,12 @@ export function hasTlsSettings({ ca_file, cert_file, server_name }: TlsFiles): b
  * Reads the certificate and key files that the TLS settings name.
  * @throws an error with a message for the operator if a file cannot be read
  */
-export async function readTls({ ca_file, cert_file, key_file, server_name }: TlsFiles): Promise<Tls> {
+export async function readTlsFiles({
+  ca_file,
+  cert_file,
+  key_file,
+  server_name,
+}: TlsFiles): Promise<Tls> {
   const read = (path: string | undefined) => (path === undefined ? undefined : readSmallFile(path))
   return {
     ca: await read(ca_file),

@@ -76,7 +76,7 @@ const TEMPORARY_PATTERN = /^\.([1-9]\d{0,6})(-\d{1,6})?\.tmp$/
  * throws.
  */
 export async function removeLeftoverTemporaries(path: string): Promise<void> {
-  for (const name of await listNamesWithPrefix(path)) {
+  for (const name of await listSuffixedSiblings(path)) {
     const pid = TEMPORARY_PATTERN.exec(name.slice(basename(path).length))?.[1]
     if (pid === undefined) continue
     const temporary = join(dirname(path), name)
@@ -85,7 +85,7 @@ export async function removeLeftoverTemporaries(path: string): Promise<void> {
   }
 }
 
-async function listNamesWithPrefix(path: string): Promise<string[]> {
+async function listSuffixedSiblings(path: string): Promise<string[]> {
   const names: string[] = []
   let count = 0
   try {

@@ -8,7 +8,7 @@ import { lockFile, findLockHolders } from './lock.ts'
 import {
   identifyProcess,
   isAlive,
-  readProcess,
+  readProcessStat,
   signalGroup,
   signalProcess,
 } from './process-identity.ts'
@@ -65,13 +65,13 @@ test('a process keeps its identity after `exec`, as HAProxy’s master does when
   const identity = identifyProcess(child.pid as number)
   expect(identity).toBeDefined()
   expect(identity && isAlive(identity)).toBe(true)
-  const before = readProcess(child.pid as number)?.startTime
+  const before = readProcessStat(child.pid as number)?.startTime
   let printed = ''
   for await (const text of child.stdout as NodeJS.ReadableStream) {
     printed += text.toString()
     if (printed.includes('two')) break
   }
-  expect(readProcess(child.pid as number)?.startTime).toBe(before)
+  expect(readProcessStat(child.pid as number)?.startTime).toBe(before)
 })
 
 test('a process with a different start time or boot ID is not signaled', async () => {
@@ -98,7 +98,7 @@ test('a zombie counts as dead, although kill(pid, 0) succeeds', async () => {
   const parent = started(['sh', '-c', `sh -c "${child}" & echo $!; exec sleep 60`])
   const [line] = (await once(parent.stdout as NodeJS.ReadableStream, 'data')) as [Buffer]
   const pid = Number(line.toString())
-  while (readProcess(pid)?.state !== 'Z') await new Promise(resolve => setImmediate(resolve))
+  while (readProcessStat(pid)?.state !== 'Z') await new Promise(resolve => setImmediate(resolve))
   expect(process.kill(pid, 0)).toBe(true)
   expect(identifyProcess(pid)).toBeUndefined()
 })

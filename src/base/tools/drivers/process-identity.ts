@@ -32,7 +32,7 @@ export interface ProcessStat {
  * zombie.
  */
 export function identifyProcess(pid: number): ProcessIdentity | undefined {
-  const stat = readProcess(pid)
+  const stat = readProcessStat(pid)
   return stat === undefined || isDead(stat)
     ? undefined
     : { pid, startTime: stat.startTime, bootId: bootId() }
@@ -59,7 +59,7 @@ export function signalProcess(identity: ProcessIdentity, signal: NodeJS.Signals)
  */
 export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): boolean {
   if (leader.bootId !== bootId() || !sendSignal(-leader.pid, 0)) return false
-  const current = readProcess(leader.pid)
+  const current = readProcessStat(leader.pid)
   // If another process has reused the leader's pid, the original group no longer exists.
   if (current !== undefined && current.startTime !== leader.startTime) return false
   return sendSignal(-leader.pid, signal)
@@ -72,7 +72,7 @@ export function signalGroup(leader: ProcessIdentity, signal: NodeJS.Signals): bo
 export function listProcessGroup(group: number): ProcessStat[] {
   if (!sendSignal(-group, 0)) return [] // avoid reading all of /proc if the group is empty
   return listProcessIds()
-    .map(readProcess)
+    .map(readProcessStat)
     .filter(stat => stat !== undefined)
     .filter(stat => stat.group === group && stat.session === group && !isDead(stat))
 }
@@ -122,7 +122,7 @@ export function tryProcAccess<T>(fallback: T, read: () => T): T {
  * Reads `/proc/<pid>/stat`, which also works for a zombie. Returns undefined if no process has this
  * pid.
  */
-export function readProcess(pid: number): ProcessStat | undefined {
+export function readProcessStat(pid: number): ProcessStat | undefined {
   const text = tryProcAccess('', () => readFileSync(`/proc/${pid}/stat`, 'utf8'))
   // The command in field 2 can contain spaces and `)`, so `fields` starts after it, with field
   // 3.

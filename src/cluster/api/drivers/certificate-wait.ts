@@ -35,7 +35,7 @@ export async function waitForCertificates(
   print(printable(`waiting for a certificate for ${names.slice(0, NAMES_SHOWN_MAX).join(', ')}${more}`))
   const isSettled = async () => {
     awaited = (await read()).filter(({ name }) => names.includes(name))
-    return !awaited.some(report => (awaitsDns ? report.isPending : isExpectedSoon(report)))
+    return !awaited.some(report => (awaitsDns ? report.isPending : isCertificateExpectedSoon(report)))
   }
   await poll(isSettled, { pauseMs: POLL_MS, timeoutMs: WAIT_MS_MAX })
   const pendingFirst = awaited.toSorted((a, b) => Number(b.isPending) - Number(a.isPending))
@@ -48,7 +48,7 @@ export async function waitForCertificates(
   return areValid
 }
 
-function isExpectedSoon({ isPending, why: { also: problem } }: CertificateReport): boolean {
+function isCertificateExpectedSoon({ isPending, why: { also: problem } }: CertificateReport): boolean {
   if (!isPending) return false
   return problem === undefined || Number(problem['retryInMs'] ?? Infinity) < RETRY_MS_MAX
 }

@@ -3,8 +3,8 @@ import { createServer, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import { hostname } from 'node:os'
 import { type Address, type Clock, messageOf, Scope, type Timer } from '../../../base/tools/index.ts'
-import { isFromOtherSite, isOwnHost, authorizeKeyRequest } from '../access.ts'
-import { isProgramRole } from '../responses/constants.ts'
+import { isFromOtherSite, isAllowedHostHeader, authorizeApiKeyRequest } from '../access.ts'
+import { isMachineClientRole } from '../responses/constants.ts'
 import type { KeyReport, Login } from '../responses/index.ts'
 import { type AuditRecord, buildAuditRecord, isRecordedByHandler, RefusalLog } from '../audit.ts'
 import { type ReceivedRequest, respond } from '../respond.ts'
@@ -78,7 +78,7 @@ export class KeyedApi implements AsyncDisposable {
 
   async #serve(where: Parameters<typeof listen>[1], hostNames: readonly string[]): Promise<void> {
     const server = createServer(HTTP_LIMITS)
-    server.on('connection', (socket: Socket) => this.#addUntrusted(socket))
+    server.on('connection', (socket: Socket) => this.#addUntrustedSocket(socket))
     const closing = handleRequests(server, this.#deps.log, (request, response) =>
       this.#handleRequest(request, response, hostNames),
     )
@@ -98,17 +98,17 @@ export class KeyedApi implements AsyncDisposable {
     const key = keys.find(secret)
     response.setHeader('cache-control', 'no-store').setHeader('x-content-type-options', 'nosniff')
     if (key === undefined) response.setHeader('connection', 'close')
-    else this.#removeUntrusted(socket)
+    else this.#removeUntrustedSocket(socket)
 
     // Skip the `Host` check for programs such as Prometheus, which may reach this host under any
     // domain. The check prevents DNS rebinding attacks, and those only work through a browser.
-    if (!isProgramRole(key?.role) && !isOwnHost(headers.host, hostNames)) {
+    if (!isMachineClientRole(key?.role) && !isAllowedHostHeader(headers.host, hostNames)) {
       const advice = `use an IP address, or ${hostNames.join(' or ')}`
       return this.#refuse(response, 403, `the Host header does not match this machine; ${advice}`)
     }
     // Serve the dashboard's HTML before the cross-site check, because it contains no data and any site
     // may link to it.
-    if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendPage(response)
+    if (endpoint === 'GET /' || endpoint === 'HEAD /') return await this.#sendDashboardPage(response)
     if (isFromOtherSite(headers))
       return this.#refuse(response, 403, 'requests from other sites are not allowed')
     if (endpoint === 'POST /v1/login') return await this.#logIn(response, secret)
@@ -131,7 +131,7 @@ export class KeyedApi implements AsyncDisposable {
     const actor = `${key.user}@${backend?.node ?? hostname()}, dashboard`
     const audit = findRoute(ROUTES, `${request.method} ${request.path}`)?.audit
     const query = new URLSearchParams(request.query)
-    const access = authorizeKeyRequest(request, key.role)
+    const access = authorizeApiKeyRequest(request, key.role)
     if ('refusal' in access) {
       if (audit) this.#refusals.recordForbidden(buildAuditRecord(audit, actor, query, access.refusal))
       return sendApiResponse(response, access.refusal)
@@ -152,7 +152,7 @@ export class KeyedApi implements AsyncDisposable {
     sendApiResponse(response, { status: 200, body }, ROUTES['POST /v1/login'])
   }
 
-  async #sendPage(response: ServerResponse): Promise<void> {
+  async #sendDashboardPage(response: ServerResponse): Promise<void> {
     try {
       sendPage(response, await (this.#page ??= readPage()))
     } catch (failure) {
@@ -168,18 +168,18 @@ export class KeyedApi implements AsyncDisposable {
     sendError(response, status, error)
   }
 
-  #addUntrusted(socket: Socket): void {
+  #addUntrustedSocket(socket: Socket): void {
     const [oldest] = this.#untrusted.keys()
     if (oldest !== undefined && this.#untrusted.size >= UNTRUSTED_MAX) {
       oldest.destroy()
-      this.#removeUntrusted(oldest)
+      this.#removeUntrustedSocket(oldest)
     }
     const timer = this.#deps.clock.after(UNTRUSTED_MS_MAX, () => socket.destroy())
     this.#untrusted.set(socket, timer)
-    socket.once('close', () => this.#removeUntrusted(socket))
+    socket.once('close', () => this.#removeUntrustedSocket(socket))
   }
 
-  #removeUntrusted(socket: Socket): void {
+  #removeUntrustedSocket(socket: Socket): void {
     this.#untrusted.get(socket)?.cancel()
     this.#untrusted.delete(socket)
   }

@@ -1,7 +1,7 @@
 import { createHash, randomBytes } from 'node:crypto'
 import * as z from 'zod'
 import { type Clock, type Log, messageOf, StateFile } from '../../../base/tools/index.ts'
-import { isProgramRole, ROLES } from '../responses/constants.ts'
+import { isMachineClientRole, ROLES } from '../responses/constants.ts'
 import type { KeyReport, Role } from '../responses/index.ts'
 
 /** An entry in the file of API keys. */
@@ -34,7 +34,7 @@ const StoredKey = z
     user: z.string(),
     untilMs: z.number().optional(),
   })
-  .refine(({ role, untilMs }) => isProgramRole(role) === (untilMs === undefined))
+  .refine(({ role, untilMs }) => isMachineClientRole(role) === (untilMs === undefined))
 /**
  * The schema of the file of API keys. Invalid entries are skipped, so that one damaged entry doesn't
  * invalidate the other keys.
@@ -84,7 +84,7 @@ export class Keys {
    * an API key instead.
    */
   add(role: Role, user: string): Promise<KeyWithSecret> {
-    return this.#add(isProgramRole(role) ? 'key' : 'code', role, user)
+    return this.#add(isMachineClientRole(role) ? 'key' : 'code', role, user)
   }
 
   /**

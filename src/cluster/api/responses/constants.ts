@@ -24,7 +24,7 @@ export const ROLES = ['operator', 'viewer', 'metrics', 'traefik'] as const
  * True for the roles that programs use: Prometheus and Traefik. Their keys never expire, and are issued
  * directly, without a login link.
  */
-export function isProgramRole(role: unknown): role is 'metrics' | 'traefik' {
+export function isMachineClientRole(role: unknown): role is 'metrics' | 'traefik' {
   return role === 'metrics' || role === 'traefik'
 }
 

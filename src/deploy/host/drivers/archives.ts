@@ -18,14 +18,14 @@ import {
   packLiveFiles,
   type PrivateServer,
   type Source,
-  whilePaused,
+  withContainerPaused,
   addExecToServerCommand,
 } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
 import {
   type ApplicationStorage,
-  findRunningServer,
-  readCompleteReleases,
+  findRunningDatabaseContainer,
+  readReleasesOfCompletedDeploys,
   readReleaseIfAny,
   readSavedApplication,
   findDatabaseServer,
@@ -54,7 +54,7 @@ export async function openArchive(
   signal: AbortSignal,
 ): Promise<Archive & { readonly bytes?: number }> {
   const { volume, snapshot, asDump } = request
-  if (snapshot === undefined) return await openVolume(stores, request, signal)
+  if (snapshot === undefined) return await openVolumeForExport(stores, request, signal)
   if (supportsSqlDump(snapshot.method))
     return { format: 'sql', chunks: readSnapshotDump(stores, snapshot, signal) }
   const local = stores.volumes.snapshots.list().find(({ id }) => id === snapshot.id)
@@ -118,7 +118,7 @@ export function toPrivateServer(
   }
 }
 
-async function openVolume(
+async function openVolumeForExport(
   stores: StorageWithRepository,
   { volume, asDump, isStopped }: RequestFor<'beginRead'>,
   signal: AbortSignal,
@@ -127,7 +127,7 @@ async function openVolume(
   const { exists, record } = await volumes.inspect(volume)
   if (!exists && record === undefined) throw new Error(`this host has no volume ${volume}`)
   const { directory } = await volumes.open(volume)
-  const running = await findRunningServer(stores, volume)
+  const running = await findRunningDatabaseContainer(stores, volume)
   const server = asDump
     ? findServerForDump(stores, volume, record?.images.find(({ isServer }) => isServer)?.id)
     : undefined
@@ -146,7 +146,7 @@ async function openVolume(
     ? packFiles(directory, { signal })
     : streamFromTemporaryCopy(stores, volume, signal, {
         fill: async (copy, watched) =>
-          running && whilePaused(running, () => copyFiles(directory, copy, watched)),
+          running && withContainerPaused(running, () => copyFiles(directory, copy, watched)),
         read: copy => (running ? packFiles(copy, { signal }) : packLiveFiles(directory, copy, signal)),
       })
   return { format: 'tar', chunks, ...(Number.isFinite(bytes) && { bytes }) } as const
@@ -214,7 +214,7 @@ function findServerForDump(
   const { databases = '' } = readSavedApplication(stateDir, application)
   const releases = [
     readReleaseIfAny(stateDir, application, databases),
-    ...readCompleteReleases(stateDir, application),
+    ...readReleasesOfCompletedDeploys(stateDir, application),
   ]
   const found = releases.map(release => findDatabaseServer(volume, release)).find(Boolean)
   if (found === undefined || !supportsSqlDump(found.engine)) return undefined

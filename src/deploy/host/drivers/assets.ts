@@ -78,7 +78,7 @@ export async function copyAssetsFromImage(
     await run(['docker', 'cp', '--follow-link', `${container}:${from}/.`, `${work}/raw`], {
       failure: 'assets:',
     })
-    for (const to of ['own', 'served']) addFiles(`${work}/raw`, `${work}/${to}`, () => true)
+    for (const to of ['own', 'served']) copyMissingFiles(`${work}/raw`, `${work}/${to}`, () => true)
     await removeRecursively(`${work}/raw`)
     if (!existsSync(directory)) renameSync(work, directory)
   } finally {
@@ -92,10 +92,10 @@ export async function copyAssetsFromImage(
  * Both arguments are directories that `copyAssetsFromImage` created.
  */
 export function addServedAssets(from: string, to: string): void {
-  addFiles(`${from}/own`, `${to}/served`, path => !MANIFEST.test(path))
+  copyMissingFiles(`${from}/own`, `${to}/served`, path => !MANIFEST.test(path))
 }
 
-function addFiles(from: string, to: string, isWanted: (path: string) => boolean): void {
+function copyMissingFiles(from: string, to: string, isWanted: (path: string) => boolean): void {
   mkdirSync(to, { recursive: true })
   for (const entry of listTreeEntries(from)) {
     const target = `${to}/${entry.path}`

@@ -17,7 +17,7 @@ import {
 import type { RequestFor } from '../../protocol/operations.ts'
 import { inspectVolumes } from './found-volumes.ts'
 import { resetUnusedVolume } from './volume-copies.ts'
-import { setContainersAside } from './set-aside.ts'
+import { snapshotAndRemoveContainers } from './set-aside.ts'
 
 const STOP_TIMEOUT_MS = 120_000
 
@@ -94,7 +94,7 @@ export class BuildLease {
     // If another deploy has started or completed in the meantime, the containers and volumes belong to
     // that deploy, so leave them alone.
     if (lease || complete[0]?.number !== this.#completedDeployNumber) return
-    await setContainersAside(
+    await snapshotAndRemoveContainers(
       this.#data,
       [],
       { named: listDeclaredPathsInRelease(release), moved: [], onLine },

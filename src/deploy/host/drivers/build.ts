@@ -20,7 +20,7 @@ import {
 } from '../../../base/tools/index.ts'
 import {
   buildSpawnCommand,
-  findScopes,
+  findSystemdScopes,
   killScopes,
   makeServiceSpec,
   type ServiceSpec,
@@ -137,7 +137,7 @@ export async function killApplicationProcesses(
   label?: string,
 ): Promise<void> {
   const attempt = async () =>
-    !killScopes(findScopes({ application, ...(label && { label }) })) &&
+    !killScopes(findSystemdScopes({ application, ...(label && { label }) })) &&
     !killProcessesInLayers(user.uid)
   if (!(await poll(attempt, { pauseMs: 20, timeoutMs: KILL_TIMEOUT_MS })))
     throw new Error(`some processes of ${application} could not be killed. Reboot this host`)

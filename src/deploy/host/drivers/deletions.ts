@@ -18,7 +18,7 @@ import type { StoredVolume } from '../../../replicas/applications/responses.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
 import { removeRecursively } from './disk.ts'
-import { setContainersAside } from './set-aside.ts'
+import { snapshotAndRemoveContainers } from './set-aside.ts'
 
 interface Context {
   /** This host's address in the cluster. */
@@ -70,7 +70,7 @@ export async function deleteVolume(
     )
   if (isDryRun) return volume.directory ? sized(await measureDirectoryUsage(volume.directory)) : {}
   if (holders.length > 0)
-    await setContainersAside(
+    await snapshotAndRemoveContainers(
       storage,
       [],
       { named: {}, moved: [], onLine },

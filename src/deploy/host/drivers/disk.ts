@@ -85,7 +85,7 @@ export class Disk {
   assertFreeSpace(bytes: number): void {
     const free = this.#readFreeBytes()
     if (free - bytes < this.#reserveBytes)
-      throw this.#createFullError(
+      throw this.#createDiskFullError(
         `needs ${formatBytes(bytes + this.#reserveBytes)}, but only ${formatBytes(free)} is free`,
       )
   }
@@ -101,7 +101,7 @@ export class Disk {
     const full = new AbortController()
     const check = () =>
       this.#readFreeBytes() < this.#reserveBytes &&
-      full.abort(this.#createFullError('needs more space than is available'))
+      full.abort(this.#createDiskFullError('needs more space than is available'))
     const timer = setInterval(check, WATCH_INTERVAL_MS)
     try {
       check()
@@ -122,7 +122,7 @@ export class Disk {
     return bavail * bsize
   }
 
-  #createFullError(problem: string): Error {
+  #createDiskFullError(problem: string): Error {
     return new Error(
       `the disk is too full: ${this.#subject} ${problem} in ${this.#directory}. That includes a reserve of ${formatBytes(this.#reserveBytes)} for the running services. Free some space, or send less data`,
     )
@@ -137,7 +137,7 @@ export async function removeRecursively(...paths: readonly string[]): Promise<vo
  * Returns the names of a directory's entries, the most recently modified first. Returns an empty list
  * if the directory doesn't exist.
  */
-export function listNewestFirst(directory: string): string[] {
+export function listEntriesNewestFirst(directory: string): string[] {
   const names = existsSync(directory) ? readdirSync(directory) : []
   return names.sort((a, b) => changedAtMs(`${directory}/${b}`) - changedAtMs(`${directory}/${a}`))
 }
@@ -146,7 +146,7 @@ export function listNewestFirst(directory: string): string[] {
  * Returns true if the path was modified within the last hour, in which case another deploy may still be
  * using it.
  */
-export function isRecent(path: string): boolean {
+export function isRecentlyModified(path: string): boolean {
   return Date.now() < changedAtMs(path) + RECENT_MS
 }
 

@@ -3,7 +3,7 @@ import {
   hasFiles,
   measureDirectoryUsage,
   readImageId,
-  readPostgresMajor,
+  readPostgresMajorVersion,
   type Volumes,
   type VolumeState,
 } from '../../../host/volumes/index.ts'
@@ -54,7 +54,7 @@ export async function inspectVolumes(
       sharedWith: listApplicationsSharingPath(storage, name),
       credentials: record?.credentials,
       bytes: Number.isFinite(bytes) ? bytes : undefined,
-      postgresMajor: newImage && directory && (await readPostgresMajor(directory)),
+      postgresMajor: newImage && directory && (await readPostgresMajorVersion(directory)),
     }
   }
   return found

@@ -24,8 +24,8 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ApplicationReport } from '../../../cluster/api/index.ts'
 import {
-  findScopes,
-  isSliceFull,
+  findSystemdScopes,
+  isSliceNearTaskLimit,
   killScopes,
   LAYER_GIDS,
   resolvePhpSessionsDirectory,
@@ -58,7 +58,7 @@ import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { RequestFor } from '../../protocol/operations.ts'
 import { addAssetsToLayer, addServedAssets, copyAssetsFromImage } from './assets.ts'
 import { BUILD_LABEL, killApplicationProcesses, lockBuild, runBuild } from './build.ts'
-import { Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
+import { Disk, isRecentlyModified, listEntriesNewestFirst, removeRecursively } from './disk.ts'
 import {
   copyTree,
   selectEntries,
@@ -67,10 +67,14 @@ import {
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
 import { Transfers } from './volume-transfers.ts'
-import { parseTreePart, TreeStore } from './tree-store.ts'
+import { toReleasePart, TreeStore } from './tree-store.ts'
 import { resetUnusedVolume } from './volume-copies.ts'
 import { DEPLOY_LABEL, WritableLayers } from './writable-layers.ts'
-import { type SetAsideOptions, setContainersAside, setLayerAside } from './set-aside.ts'
+import {
+  type SetAsideOptions,
+  snapshotAndRemoveContainers,
+  saveLayerFilesInSnapshots,
+} from './set-aside.ts'
 
 type Work = Pick<RunOptions, 'onLine'> & { readonly signal: AbortSignal }
 
@@ -133,7 +137,8 @@ export class HostFiles {
     const { directory, current, releases, trees, layers } = this.paths
     this.#mustPrune = true
     this.#isPrepared = true
-    if (isClean && (this.#disk.isFull || isSliceFull(this.#application))) await this.#freezeProcesses()
+    if (isClean && (this.#disk.isFull || isSliceNearTaskLimit(this.#application)))
+      await this.#freezeProcesses()
     this.#disk.freeBallast()
     this.#account ??= await this.#addUser(applicationUserName(this.#application))
     if (!existsSync(layers)) {
@@ -146,7 +151,7 @@ export class HostFiles {
     // Always create `DATA_DIR`, because every process and build uses it. If it was lost, the loss is
     // still detected, because the new directory doesn't match the volume's record.
     this.data.volumes.createDataDir()
-    await this.trees.removeUnfinished()
+    await this.trees.removeUnfinishedTrees()
     if (salt !== undefined) await writeFileAtomic(this.paths.salt, salt)
   }
 
@@ -159,7 +164,7 @@ export class HostFiles {
   getTreeReceiver(tree: string, isNew = false): TreeReceiver {
     const known = isNew ? undefined : this.#receivers.get(tree)
     const receiver =
-      known ?? this.trees.createReceiver(tree, parseTreePart(tree) === 'app' ? this.#getUser() : ROOT)
+      known ?? this.trees.createReceiver(tree, toReleasePart(tree) === 'app' ? this.#getUser() : ROOT)
     this.#receivers.set(tree, receiver)
     return receiver
   }
@@ -256,7 +261,7 @@ export class HostFiles {
       )
       await this.#layers.createEmptyLayer(
         writableLayer,
-        this.trees.open(findAppTree(release)),
+        this.trees.open(findAppTreeName(release)),
         this.#getUser(),
         hasMetadata,
       )
@@ -289,11 +294,11 @@ export class HostFiles {
   async setAsideWrittenFiles(leaving: SetAsideOptions): Promise<void> {
     const layer = findLastLayer(this.data)
     if (layer !== undefined) await this.#setLayerAside(layer, leaving)
-    if (this.#hasContainers()) await setContainersAside(this.data, [], leaving)
+    if (this.#hasContainers()) await snapshotAndRemoveContainers(this.data, [], leaving)
   }
 
   /** Deletes the application's PHP sessions, which otherwise persist from one release to the next. */
-  async deleteSessions(): Promise<void> {
+  async deletePhpSessions(): Promise<void> {
     const sessions = resolvePhpSessionsDirectory(this.#application)
     if (sessions !== undefined) await renameOrDelete({ deleteContents: new AppDirectory(sessions) })
   }
@@ -335,7 +340,7 @@ export class HostFiles {
   async close(): Promise<void> {
     this.#thawProcesses()
     await this.transfers.close()
-    await this.trees.removeUnfinished()
+    await this.trees.removeUnfinishedTrees()
     if (this.#mustPrune) await this.prune()
     if (this.#isPrepared) await this.#disk.fillBallast()
   }
@@ -360,16 +365,16 @@ export class HostFiles {
       basename(layer) !== basename(last ?? '') && (await this.#setLayerAside(layer, leaving))
     if (running?.origin && this.#hasContainers()) {
       const wanted = [running, ...offers.flatMap(({ release }) => this.#readRelease(release) ?? [])]
-      await setContainersAside(this.data, wanted, leaving).catch(failure =>
+      await snapshotAndRemoveContainers(this.data, wanted, leaving).catch(failure =>
         onLine(`warning: could not clean up the old containers: ${messageOf(failure)}`),
       )
     }
     const { releases } = this.paths
-    const unreferenced = listNewestFirst(releases).filter(
+    const unreferenced = listEntriesNewestFirst(releases).filter(
       file => !ids.includes(file.replace('.json', '')),
     )
     for (const [index, file] of unreferenced.entries())
-      if (index >= UNREFERENCED_RELEASES_MAX || !isRecent(`${releases}/${file}`))
+      if (index >= UNREFERENCED_RELEASES_MAX || !isRecentlyModified(`${releases}/${file}`))
         await removeRecursively(`${releases}/${file}`)
     const layersOf = (deploys: typeof complete) =>
       deploys.flatMap(({ release }) => this.#readRelease(release)?.writableLayer ?? [])
@@ -411,7 +416,7 @@ export class HostFiles {
    * a temporary file that is still being written is kept too.
    */
   async #pruneSecrets(): Promise<void> {
-    const names = listNewestFirst(this.paths.secrets)
+    const names = listEntriesNewestFirst(this.paths.secrets)
     const used = this.#readStoredReleases().flatMap(({ secretFiles = {} }) => Object.keys(secretFiles))
     for (const name of names)
       if (!used.some(file => name.includes(file)))
@@ -431,7 +436,7 @@ export class HostFiles {
     const release = this.#readStoredReleases().find(({ writableLayer }) =>
       basename(layer).startsWith(`${writableLayer}.`),
     )
-    return setLayerAside(this.data, layer, release, leaving)
+    return saveLayerFilesInSnapshots(this.data, layer, release, leaving)
   }
 
   #hasContainers(): boolean {
@@ -441,7 +446,7 @@ export class HostFiles {
   }
 
   #readStoredReleases(): Release[] {
-    return listNewestFirst(this.paths.releases).flatMap(
+    return listEntriesNewestFirst(this.paths.releases).flatMap(
       file => this.#readRelease(file.replace('.json', '')) ?? [],
     )
   }
@@ -454,13 +459,13 @@ export class HostFiles {
   async #freezeProcesses(): Promise<void> {
     const application = this.#application
     const freeze = () => {
-      const all = findScopes({ application })
+      const all = findSystemdScopes({ application })
       const deployScopes = [BUILD_LABEL, DEPLOY_LABEL].flatMap(label =>
-        findScopes({ application, label }),
+        findSystemdScopes({ application, label }),
       )
       const services = all.filter(scope => !deployScopes.includes(scope))
       setFrozen(services, true)
-      if (isSliceFull(application)) killScopes(services)
+      if (isSliceNearTaskLimit(application)) killScopes(services)
     }
     freeze()
     this.#freezing ??= setInterval(freeze, FREEZE_INTERVAL_MS)
@@ -471,7 +476,7 @@ export class HostFiles {
     if (this.#freezing === undefined) return
     clearInterval(this.#freezing)
     this.#freezing = undefined
-    setFrozen(findScopes({ application: this.#application }), false)
+    setFrozen(findSystemdScopes({ application: this.#application }), false)
   }
 
   /**
@@ -485,7 +490,7 @@ export class HostFiles {
     const copyOf = (name: string) => resolveAssetsDirectory(this.paths.tree(name), folder)
     if (image !== undefined) await copyAssetsFromImage(image, folder, copyOf(tree))
     const add = async (from: string, to: Release) => {
-      const targetTree = to.trees?.find(name => parseTreePart(name) === parseTreePart(tree))
+      const targetTree = to.trees?.find(name => toReleasePart(name) === toReleasePart(tree))
       if (targetTree === undefined || targetTree === from) return
       if (image !== undefined) {
         await this.#loadImage(from, work)
@@ -572,8 +577,8 @@ export class HostFiles {
   }
 }
 
-function findAppTree({ trees = [] }: Release): string {
-  return trees.find(name => parseTreePart(name) === 'app') ?? ''
+function findAppTreeName({ trees = [] }: Release): string {
+  return trees.find(name => toReleasePart(name) === 'app') ?? ''
 }
 
 /**
@@ -581,16 +586,17 @@ function findAppTree({ trees = [] }: Release): string {
  * because they may belong to a deploy that is still building.
  */
 async function pruneRuntimes(applicationsDirectory: string): Promise<void> {
-  const old = listNewestFirst(RUNTIMES_DIRECTORY).filter(
+  const old = listEntriesNewestFirst(RUNTIMES_DIRECTORY).filter(
     name =>
-      parseRuntimePackageName(name.replace(/\.new$/, '')) && !isRecent(`${RUNTIMES_DIRECTORY}/${name}`),
+      parseRuntimePackageName(name.replace(/\.new$/, '')) &&
+      !isRecentlyModified(`${RUNTIMES_DIRECTORY}/${name}`),
   )
   if (old.length === 0) return
   // Search the release files as plain text instead of parsing them, so that a runtime is kept even if
   // the file that refers to it is damaged.
   const releases = readdirSync(applicationsDirectory).flatMap(name => {
     const directory = `${applicationsDirectory}/${name}/releases`
-    return listNewestFirst(directory).flatMap(file =>
+    return listEntriesNewestFirst(directory).flatMap(file =>
       existsSync(`${directory}/${file}`) ? readFileSync(`${directory}/${file}`, 'utf8') : [],
     )
   })

@@ -5,7 +5,7 @@
 import { messageOf } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import { readPublicIps, readReleaseIfAny } from '../../../replicas/applications/index.ts'
-import { fetchChecks } from '../../../operator/diagnostics/checks.ts'
+import { fetchDoctorChecks } from '../../../operator/diagnostics/checks.ts'
 import type { Inspection } from '../../protocol/operations.ts'
 import { observeNetwork } from './network.ts'
 
@@ -28,7 +28,7 @@ export async function inspectHost(
           () => undefined,
         )
       : undefined,
-    withChecks ? fetchChecks(socket) : undefined,
+    withChecks ? fetchDoctorChecks(socket) : undefined,
     apiRequest(socket, 'GET /v1/members'),
     isBalancer ? apiRequest(socket, 'GET /v1/status') : undefined,
     observeNetwork(),

@@ -352,7 +352,7 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
   await files.transfers.recoverPendingCommit(stop => withdrawOffers(stop, context), context.onLine)
   const repository = new Repository(stateDir, application)
   await repository.list(context.signal).catch(() => undefined)
-  const snapshots = repository.listAll(files.data.volumes, host.ip)
+  const snapshots = repository.listAllSnapshots(files.data.volumes, host.ip)
   const counted = next?.backedUp.filter(name => snapshots.every(({ volume }) => volume !== name))
   const volumes = readVolumes(stateDir, application)
   const agent = {
@@ -487,7 +487,11 @@ async function vacate(
   const files = await context.host.getFiles()
   const { stateDir } = await fetchHostReport(context)
   const waitForStop = async (timeoutMs = Number.POSITIVE_INFINITY) => {
-    const result = await poll(() => isStopped(context, stateDir), { pauseMs: 200, timeoutMs, signal })
+    const result = await poll(() => isApplicationStopped(context, stateDir), {
+      pauseMs: 200,
+      timeoutMs,
+      signal,
+    })
     signal.throwIfAborted()
     return result
   }
@@ -496,12 +500,12 @@ async function vacate(
   if (isClean) await files.killProcesses()
   await waitForStop()
   await files.killProcesses()
-  if (isClean) await files.deleteSessions()
+  if (isClean) await files.deletePhpSessions()
   if (!keepsFiles) await files.setAsideWrittenFiles({ named, moved: [], onLine })
 }
 
 /** Returns true if the application has no services and no scheduled runs left on this host. */
-async function isStopped(
+async function isApplicationStopped(
   { application, socket }: OperationContext,
   stateDir: string,
 ): Promise<boolean> {
@@ -528,7 +532,7 @@ async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
       `warning: DO NOT PRUNE Docker's containers or volumes on this host until you have run this command again. The application's data may not have been copied out of them yet: ${messageOf(failure)}`,
     )
   const wait = { pauseMs: 200, timeoutMs: 2 * AGENT_WAIT_MS, signal }
-  if (!(await poll(() => isStopped(context, stateDir), wait)))
+  if (!(await poll(() => isApplicationStopped(context, stateDir), wait)))
     return warn("the application's services have not stopped yet")
   await files.killProcesses()
   await files
@@ -684,7 +688,7 @@ async function runFailoverHookCheck(
   node: string,
   { signal, onLine }: OperationContext,
 ): Promise<void> {
-  const [inputs, before] = [release, running].map(each => buildHookInputs(each, node))
+  const [inputs, before] = [release, running].map(each => buildFailoverHookInputs(each, node))
   if (isDeepStrictEqual(inputs, before)) return
   const { callHook } = await import('../../../balancer/vip/index.ts')
   for (const input of inputs ?? []) {
@@ -694,7 +698,7 @@ async function runFailoverHookCheck(
   }
 }
 
-function buildHookInputs(release: Release | undefined, node: string) {
+function buildFailoverHookInputs(release: Release | undefined, node: string) {
   const { address = [], failover, pools } = release?.settings.balancer ?? { pools: {} }
   const settings = { address: sharedAddresses.parse(address), failover: failoverSchema.parse(failover) }
   const { hook: command, env, public_ips: publicIps } = settings.failover

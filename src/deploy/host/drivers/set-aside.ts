@@ -37,7 +37,7 @@ import {
   listReplicaContainers,
   findLayerData,
   type ApplicationStorage,
-  isWrittenVolume,
+  isWrittenFilesVolume,
   findLastLayer,
   listLayerDirectories,
   type DeclaredPathsByService,
@@ -45,8 +45,8 @@ import {
   PROCESSES,
   createReleaseFileMatcher,
   serviceOfReplica,
-  withLayerPaths,
-  toWrittenVolumeName,
+  withReleaseEphemeralPaths,
+  toWrittenFilesVolumeName,
 } from '../../../replicas/applications/index.ts'
 import {
   applicationPaths,
@@ -121,7 +121,7 @@ export async function readWrittenFiles(
  * layer. Never rejects.
  * @returns false if the files couldn't be saved, in which case the layer must not be deleted
  */
-export async function setLayerAside(
+export async function saveLayerFilesInSnapshots(
   storage: ApplicationStorage,
   layer: string,
   release: Release | undefined,
@@ -136,7 +136,7 @@ export async function setLayerAside(
     copyPaths(directories, all, files, prefix => LAYER_PARTS[prefix] ?? '', signal)
   try {
     const isReleased = createReleaseFileMatcher(layer)
-    const isScratch = createScratchMatcher(withLayerPaths(release, given), paths)
+    const isScratch = createScratchMatcher(withReleaseEphemeralPaths(release, given), paths)
     const scratch = found
       ? await findScratchFiles(directories, entry => isScratch(entry.path) && !isReleased(entry))
       : []
@@ -167,7 +167,7 @@ export async function setLayerAside(
  * @param only the IDs of the containers that may be removed. By default, all containers are considered.
  * @throws if a request to Docker fails
  */
-export async function setContainersAside(
+export async function snapshotAndRemoveContainers(
   storage: ApplicationStorage,
   wanted: readonly Release[],
   options: SetAsideOptions,
@@ -177,9 +177,10 @@ export async function setContainersAside(
     const name = toFullName(storage.application, serviceOfReplica(replica))
     const services = wanted.flatMap(({ settings }) => settings.services[name] ?? [])
     for (const [index, container] of containers.entries()) {
-      const isNeeded = index === 0 && services.some(service => isNeededBy(service, container))
+      const isNeeded =
+        index === 0 && services.some(service => serviceNeedsContainer(service, container))
       if (only?.includes(container.Id) === false || container.State.Running || isNeeded) continue
-      await setContainerAside(
+      await snapshotAndRemoveContainer(
         storage,
         replica,
         container,
@@ -193,7 +194,7 @@ export async function setContainersAside(
   }
 }
 
-async function setContainerAside(
+async function snapshotAndRemoveContainer(
   storage: ApplicationStorage,
   replica: string,
   container: InspectedContainer,
@@ -288,10 +289,10 @@ async function saveSnapshot(
   reason: 'set-aside' | 'scratch',
 ) {
   if (paths.length === 0) return undefined
-  const written = volumes.snapshots.list().filter(({ volume }) => isWrittenVolume(volume))
+  const written = volumes.snapshots.list().filter(({ volume }) => isWrittenFilesVolume(volume))
   const sequence = Math.max(0, ...written.map(each => each.sequence)) + 1
   const disk = new Disk(applicationPaths(stateDir, application).directory, 'the copy')
-  const description = { volume: toWrittenVolumeName(replica), generation: 0, sequence, reason }
+  const description = { volume: toWrittenFilesVolumeName(replica), generation: 0, sequence, reason }
   return await volumes.snapshots.create(description, files =>
     disk.runWithSpaceCheck(new AbortController().signal, signal => copy(files, signal)),
   )
@@ -376,7 +377,7 @@ async function* readFromContainer(
  * Returns true if a replica's latest container must be kept, because it can be started again or has an
  * anonymous volume that its successor inherits.
  */
-function isNeededBy({ image }: ReleasedService, container: InspectedContainer): boolean {
+function serviceNeedsContainer({ image }: ReleasedService, container: InspectedContainer): boolean {
   const hasImage = [image, container.Image].includes(container.Config.Image)
   return (
     image !== undefined &&

@@ -29,7 +29,7 @@ import {
   type applicationPaths,
   TreeName,
 } from '../../../replicas/applications/schema.ts'
-import { type Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
+import { type Disk, isRecentlyModified, listEntriesNewestFirst, removeRecursively } from './disk.ts'
 import {
   splitIntoBatches,
   decompress,
@@ -37,7 +37,7 @@ import {
   type Entry,
   hashFile,
   isFile,
-  measureBatch,
+  measureBatchBytes,
   LocalTree,
   openFile,
   parseEntryList,
@@ -74,7 +74,7 @@ export class TreeStore {
 
   /** Returns the names of the file trees that were stored completely, newest first. */
   listNames(): string[] {
-    return listNewestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
+    return listEntriesNewestFirst(this.#paths.trees).filter(name => TreeName.safeParse(name).success)
   }
 
   /**
@@ -91,14 +91,14 @@ export class TreeStore {
   }
 
   /**
-   * Returns the receiver for a new tree. If the receiver's `end` never succeeds, `removeUnfinished`
+   * Returns the receiver for a new tree. If the receiver's `end` never succeeds, `removeUnfinishedTrees`
    * deletes the partial tree.
    */
   createReceiver(name: string, owner: Owner): TreeReceiver {
     const target = this.#paths.tree(TreeName.parse(name))
     const directory = this.#paths.tree(`incoming-${this.#incomingCount++}-${process.pid}`)
     const donors = this.listNames()
-      .filter(other => parseTreePart(other) === parseTreePart(name))
+      .filter(other => toReleasePart(other) === toReleasePart(name))
       .slice(0, DONORS_MAX)
     let entries: Entry[] = []
     let missing: number[] = []
@@ -121,7 +121,7 @@ export class TreeStore {
         return splitIntoBatches(missing, entries)
       },
       write: async (ranges, data) => {
-        const length = measureBatch(ranges, entries)
+        const length = measureBatchBytes(ranges, entries)
         const wanted = new Set(missing)
         if (!ranges.every(([index]) => wanted.has(index)))
           throw new Error('received a file that was not requested')
@@ -160,10 +160,10 @@ export class TreeStore {
    */
   listUnused(used: readonly string[]): string[] {
     const all = this.listNames()
-    const code = all.find(name => parseTreePart(name) === 'code')
+    const code = all.find(name => toReleasePart(name) === 'code')
     const others = all.filter(name => !used.includes(name) && name !== code)
-    return [...groupBy(others, parseTreePart).values()].flatMap(names =>
-      names.filter((name, index) => index >= UNUSED_MAX || !isRecent(this.#paths.tree(name))),
+    return [...groupBy(others, toReleasePart).values()].flatMap(names =>
+      names.filter((name, index) => index >= UNUSED_MAX || !isRecentlyModified(this.#paths.tree(name))),
     )
   }
 
@@ -171,8 +171,8 @@ export class TreeStore {
    * Removes the file trees that were only partly received or partly deleted, unless another running
    * process is still working on them.
    */
-  async removeUnfinished(): Promise<void> {
-    for (const name of listNewestFirst(this.#paths.trees)) {
+  async removeUnfinishedTrees(): Promise<void> {
+    for (const name of listEntriesNewestFirst(this.#paths.trees)) {
       const pid = Number(INCOMING.exec(name)?.[1])
       if (pid === process.pid || (pid > 0 && identifyProcess(pid) === undefined))
         await removeRecursively(this.#paths.tree(name))
@@ -184,7 +184,7 @@ export class TreeStore {
  * Returns which part of a release a tree holds, based on the tree's
  * name: `code`, `app` or an image. A `site` tree counts as `app`.
  */
-export function parseTreePart(tree: string): string {
+export function toReleasePart(tree: string): string {
   return isProcessTree(tree) ? 'app' : tree.slice(0, tree.indexOf('.'))
 }
 

@@ -8,7 +8,7 @@ import { copyFiles, hasFiles } from '../../../host/volumes/index.ts'
 import type { DirectorySnapshot } from '../../../host/volumes/schema.ts'
 import type { ApplicationStorage } from '../../../replicas/applications/index.ts'
 import { shortIdOf } from '../../../replicas/backups/index.ts'
-import { setContainersAside } from './set-aside.ts'
+import { snapshotAndRemoveContainers } from './set-aside.ts'
 
 /** How long a deploy waits for the containers of a failed deploy to shut down. */
 const SHUTDOWN_WAIT_MS = 120_000
@@ -59,7 +59,7 @@ export async function resetUnusedVolume(
   const snapshot = await snapshotVolume(storage, { volume, generation: 0, reason: 'replaced' })
   if (snapshot === undefined) return
   const holders = await listContainers(volumes.docker, { volume: [volumes.resolveMountSource(volume)] })
-  await setContainersAside(
+  await snapshotAndRemoveContainers(
     storage,
     [],
     { named: {}, moved: [], onLine },

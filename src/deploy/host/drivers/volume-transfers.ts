@@ -11,7 +11,7 @@ import {
   createArchiveSource,
   createVolumeCopySource,
   createWrittenFilesSource,
-  isServerMount,
+  isDatabaseServerMount,
   resolveImportOwner,
   readImageId,
   removePrivateServers,
@@ -105,7 +105,7 @@ export class Transfers {
     if (this.#lock === undefined)
       throw new Error('another command is replacing the contents of a volume')
     const { pending } = this
-    if (pending && !this.#isRecorded(pending)) await withdraw(pending.stop)
+    if (pending && !this.#isCommitInVolumeTable(pending)) await withdraw(pending.stop)
     await this.finalizeOrUndoCommit(onLine)
   }
 
@@ -178,7 +178,7 @@ export class Transfers {
     work: Work,
   ): Promise<void> {
     if (volumes.length > 0) await this.#takeLock(work)
-    for (const volume of volumes) this.#replacement.findStaged(volume)
+    for (const volume of volumes) this.#replacement.findDirectoryToReplace(volume)
     const release = this.#readRelease(releaseId)
     for (const serverVolumes of groupBy(
       volumes,
@@ -204,7 +204,7 @@ export class Transfers {
     const release = this.#readRelease(id)
     const changes = []
     for (const { volume, ...replaced } of volumes)
-      changes.push({ volume, replaced, images: await this.#findImages(volume, release) })
+      changes.push({ volume, replaced, images: await this.#findDatabaseImages(volume, release) })
     work.signal.throwIfAborted()
     await this.#replacement.commit(changes, {
       stop,
@@ -224,7 +224,7 @@ export class Transfers {
     if (this.#lock === undefined) return []
     try {
       const { pending } = this
-      const isFinal = pending !== undefined && this.#isRecorded(pending)
+      const isFinal = pending !== undefined && this.#isCommitInVolumeTable(pending)
       if (isFinal && pending.movedFiles.length > 0) await this.#onMoved(pending, onLine)
       await removePrivateServers(this.#stores.volumes).catch(() => undefined) // this host may have no Docker
       return await this.#replacement.completeOrUndo(isFinal)
@@ -244,7 +244,8 @@ export class Transfers {
   async close(): Promise<void> {
     await this.#endStreams()
     const { pending } = this.#lock ? this : {}
-    if (pending === undefined || this.#isRecorded(pending)) await this.finalizeOrUndoCommit(() => {})
+    if (pending === undefined || this.#isCommitInVolumeTable(pending))
+      await this.finalizeOrUndoCommit(() => {})
   }
 
   async #createSource(
@@ -299,7 +300,7 @@ export class Transfers {
     await Promise.allSettled([reading?.pieces.return(undefined), writing?.staged])
   }
 
-  async #findImages(volume: string, { databases, settings }: Release): Promise<VolumeImage[]> {
+  async #findDatabaseImages(volume: string, { databases, settings }: Release): Promise<VolumeImage[]> {
     const images: VolumeImage[] = []
     for (const service of databases) {
       const { image: name = '', mounts } = settings.services[service] ?? {}
@@ -311,7 +312,7 @@ export class Transfers {
           service: toShortName(service),
           name,
           id,
-          isServer: volumeMounts.some(isServerMount),
+          isServer: volumeMounts.some(isDatabaseServerMount),
         })
     }
     return images
@@ -328,7 +329,7 @@ export class Transfers {
     )
   }
 
-  #isRecorded({ stop }: PendingCommit): boolean {
+  #isCommitInVolumeTable({ stop }: PendingCommit): boolean {
     return readVolumes(this.#stores.stateDir, this.#stores.application).deploy > stop
   }
 

@@ -37,7 +37,7 @@ import {
 } from '../../../host/volumes/index.ts'
 import { gidsInUse, listLayerDirectories } from '../../../replicas/applications/index.ts'
 import type { applicationPaths } from '../../../replicas/applications/schema.ts'
-import { type Disk, isRecent, listNewestFirst, removeRecursively } from './disk.ts'
+import { type Disk, isRecentlyModified, listEntriesNewestFirst, removeRecursively } from './disk.ts'
 import type { LocalTree } from '../../protocol/drivers/tree.ts'
 
 /**
@@ -85,7 +85,7 @@ export class WritableLayers {
         chownSync(`${layer}/${name}`, uid, gid)
       }
       symlinkSync(tree.directory, `${layer}/lower`)
-      if (!tryMount(layer)) await this.#copy(tree, layer)
+      if (!tryMount(layer)) await this.#copyTreeIntoLayer(tree, layer)
       symlinkSync(basename(layer), `${layer}/link`)
       renameSync(`${layer}/link`, link)
       await run(['sync', '-f', layer])
@@ -147,7 +147,7 @@ export class WritableLayers {
   ): Promise<void> {
     const gids = gidsInUse()
     const counts = new Map<string, number>()
-    for (const name of listNewestFirst(this.#paths.layers)) {
+    for (const name of listEntriesNewestFirst(this.#paths.layers)) {
       const [, id] = LAYER.exec(name) ?? []
       if (id === undefined) continue
       const layer = this.#paths.layer(name)
@@ -156,7 +156,7 @@ export class WritableLayers {
       const group = kept.includes(id) && existsSync(`${layer}/complete`) ? id : ''
       if ((isLinked && active.includes(id)) || gids.has(statSync(layer).gid)) continue
       counts.set(group, (counts.get(group) ?? 0) + 1)
-      const isKept = (counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecent(layer))
+      const isKept = (counts.get(group) ?? 0) <= KEPT_MAX && (group !== '' || isRecentlyModified(layer))
       const isSetAside = await setAside(layer)
       if (!isSetAside || isKept) {
         // A recent layer stays mounted, because another deploy may be about to use it.
@@ -171,7 +171,7 @@ export class WritableLayers {
 
   /** Deletes the temporary files of all layers. */
   async emptyTmp(): Promise<void> {
-    for (const name of listNewestFirst(this.#paths.layers))
+    for (const name of listEntriesNewestFirst(this.#paths.layers))
       if (LAYER.test(name)) await emptyTmp(this.#paths.layer(name))
   }
 
@@ -184,7 +184,7 @@ export class WritableLayers {
     const applications = dirname(this.#paths.directory)
     for (const application of readdirSync(applications)) {
       const layers = `${applications}/${application}/layers`
-      for (const name of listNewestFirst(layers))
+      for (const name of listEntriesNewestFirst(layers))
         used.add(statSync(`${layers}/${name}`, { throwIfNoEntry: false })?.gid ?? 0)
     }
     const { first, firstWithoutMetadata, last } = LAYER_GIDS
@@ -196,7 +196,7 @@ export class WritableLayers {
     return free[randomInt(free.length)] as number
   }
 
-  async #copy(tree: LocalTree, layer: string): Promise<void> {
+  async #copyTreeIntoLayer(tree: LocalTree, layer: string): Promise<void> {
     this.#disk.assertFreeSpace(sumOf(tree.entries, 'bytes'))
     await removeRecursively(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
     await run(['cp', '-a', '--reflink=auto', tree.directory, `${layer}/current/app`])

@@ -23,7 +23,7 @@ export function computeBuildDigest(): string {
     .slice(0, 12)
 }
 
-export function readServerFiles(): ServerFiles {
+export function readWebServerFiles(): ServerFiles {
   const read = (name: string) =>
     readFileSync(`${findInstallDirectory()}/packaging/servers/${name}`, 'utf8')
   return {

@@ -95,7 +95,7 @@ test("a host refuses a file list or a file that doesn't match the digest, and ke
   const forger = { list: () => tree.list(), read: async () => gzipSync('evil') }
   await expect(send(forger, tree.digest)).rejects.toThrow('"app.js" does not match the hash')
   await expect(send(tree, '0'.repeat(32))).rejects.toThrow('does not match the hash')
-  await store.removeUnfinished()
+  await store.removeUnfinishedTrees()
   expect(readdirSync(paths.trees)).toEqual([])
 })
 

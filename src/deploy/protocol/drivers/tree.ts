@@ -113,7 +113,7 @@ export class LocalTree implements TreeSender {
   }
 
   async read(ranges: readonly Range[]): Promise<Buffer> {
-    const data = Buffer.alloc(measureBatch(ranges, this.entries))
+    const data = Buffer.alloc(measureBatchBytes(ranges, this.entries))
     let position = 0
     for (const [index, offset, length] of ranges) {
       using file = openFile(`${this.directory}/${this.entries[index]?.path}`)
@@ -227,7 +227,7 @@ export function splitIntoBatches(indexes: readonly number[], entries: readonly E
  * Returns the total length of a batch's ranges, in bytes.
  * @throws if a range lies outside its file, or if the total exceeds `BATCH_BYTES`
  */
-export function measureBatch(ranges: readonly Range[], entries: readonly Entry[]): number {
+export function measureBatchBytes(ranges: readonly Range[], entries: readonly Entry[]): number {
   const isInside = ([index, offset, length]: Range) =>
     [index, offset, length].every(Number.isInteger) &&
     offset >= 0 &&

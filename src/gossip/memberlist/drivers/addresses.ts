@@ -36,7 +36,7 @@ export function chooseAdvertisedAddress(
  * Resolves a join target of the form `[name/]host[:port]` to its IP addresses.
  * @throws TargetError if the target is malformed, or its host name can't be resolved
  */
-export async function resolveTarget(
+export async function resolveJoinTarget(
   target: string,
   defaultPort: number,
 ): Promise<{ node?: string; addresses: Address[] }> {

@@ -17,7 +17,7 @@ import { encodeMessage, type Ping, type PushPull, type StreamMessage } from '../
 import { Swim } from '../swim.ts'
 import { isUndecryptable } from '../wire/encryption.ts'
 import { PacketRefusedError } from '../wire/packet.ts'
-import { resolveTarget } from './addresses.ts'
+import { resolveJoinTarget } from './addresses.ts'
 import { MemberlistTimeoutError, ExchangeError } from './errors.ts'
 import { type GossipSockets, openSockets, closeSockets } from './sockets.ts'
 import {
@@ -182,7 +182,7 @@ export class Memberlist implements AsyncDisposable {
           address,
           error: thrown instanceof Error ? thrown : new Error(messageOf(thrown)),
         })
-      const target = await resolveTarget(address, this.boundPort).catch(addError)
+      const target = await resolveJoinTarget(address, this.boundPort).catch(addError)
       for (const peer of target?.addresses ?? [])
         await this.#pushPull(peer, true, target?.node).then(() => answered.push(peer), addError)
     }
@@ -313,7 +313,7 @@ export class Memberlist implements AsyncDisposable {
     if (response.type === 'err') throw new ExchangeError(`${address}: remote error: ${response.error}`)
     if (response.type !== 'pushPull')
       throw new ExchangeError(`${address}: received ${response.type}, expected pushPull`)
-    const refusal = await this.#merge(response, join, peer.ip)
+    const refusal = await this.#mergeRemoteState(response, join, peer.ip)
     if (refusal !== undefined) throw new ExchangeError(`${address} (${node ?? 'unnamed'}): ${refusal}`)
   }
 
@@ -322,7 +322,7 @@ export class Memberlist implements AsyncDisposable {
    * other work can run in between.
    * @returns the reason why the list was refused, or undefined if it was merged
    */
-  async #merge(list: PushPull, join: boolean, peerIp: string): Promise<string | undefined> {
+  async #mergeRemoteState(list: PushPull, join: boolean, peerIp: string): Promise<string | undefined> {
     const { clock, delegate } = this.#deps
     for (let from = 0; from < list.nodes.length || from === 0; from += MERGE_BATCH_SIZE) {
       if (list.nodes.length > MERGE_BATCH_SIZE) await sleep(clock, 0)
@@ -349,7 +349,7 @@ export class Memberlist implements AsyncDisposable {
         return {
           response: this.#swim.createPushPull(message.join),
           afterResponse: () =>
-            void this.#merge(message, message.join, peerIp).then(
+            void this.#mergeRemoteState(message, message.join, peerIp).then(
               reason => reason && log.warn({ reason }, "refused a peer's member list"),
             ),
         }

@@ -1,7 +1,7 @@
 import type { Socket } from 'node:dgram'
 import { type Address, stripIpv4MappedPrefix } from '../../../base/tools/index.ts'
 import type { OutgoingPacket } from '../swim-types.ts'
-import { openPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
+import { decryptAndUnpackPacket, type SealOptions, sealPacket } from '../wire/packet.ts'
 
 export interface PacketSocketConfig extends SealOptions {
   readonly handlePacket: (parts: Uint8Array[], from: Address) => void
@@ -58,7 +58,7 @@ export class PacketSocket {
     const { keyring, handlePacket, handleInvalid } = this.#config
     let parts: Uint8Array[]
     try {
-      parts = openPacket(packet, { keyring })
+      parts = decryptAndUnpackPacket(packet, { keyring })
     } catch (thrown) {
       return handleInvalid(thrown, from)
     }

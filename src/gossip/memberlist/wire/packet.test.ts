@@ -4,7 +4,7 @@ import { expect, test } from 'vitest'
 import { seededRandom } from '../../../base/tools/index.ts'
 import { CodecError, encodeMsgpack } from '../../../base/codec/index.ts'
 import { Keyring } from './keyring.ts'
-import { openPacket, PacketRefusedError, sealPacket } from './packet.ts'
+import { decryptAndUnpackPacket, PacketRefusedError, sealPacket } from './packet.ts'
 import { compress, decodeMessage, encodeMessage } from './messages.ts'
 
 const random = seededRandom(1)
@@ -23,7 +23,9 @@ test('messages survive being packed and unpacked, with every combination of chec
   fc.assert(
     fc.property(bodies, options, (wanted, o) => {
       const parts = wanted.map(body => encodeMessage({ type: 'user', body }))
-      const found = sealPacket(parts, { ...o, random }).flatMap(packet => openPacket(packet, o))
+      const found = sealPacket(parts, { ...o, random }).flatMap(packet =>
+        decryptAndUnpackPacket(packet, o),
+      )
       expect(found.map(hex)).toEqual(parts.map(hex))
     }),
   )
@@ -47,28 +49,30 @@ test('a message that is too long for a compound message gets its own packet', ()
 
 test('a packet with a wrong checksum is refused, and so is a checksum inside another layer', () => {
   const [packet = NACK] = sealPacket([PING], { ...plain, crc: true })
-  expect(openPacket(packet, {})).toEqual([PING])
+  expect(decryptAndUnpackPacket(packet, {})).toEqual([PING])
   packet[9] = (packet[9] as number) ^ 1
-  expect(() => openPacket(packet, {})).toThrow('the packet does not match its checksum')
+  expect(() => decryptAndUnpackPacket(packet, {})).toThrow('the packet does not match its checksum')
   const inner = Uint8Array.of(0x0c, ...u32(crc32(PING)), ...PING)
-  expect(() => openPacket(compress(inner), {})).toThrow('msg type (12) not supported')
+  expect(() => decryptAndUnpackPacket(compress(inner), {})).toThrow('msg type (12) not supported')
 })
 
 test('compound messages and compression can be nested in any order, although no peer sends such packets', () => {
   const inner = Uint8Array.of(7, 1, 0, PING.length, ...PING)
   const zipped = compress(inner)
   const outer = Uint8Array.of(7, 2, 0, zipped.length, 0, NACK.length, ...zipped, ...NACK)
-  expect(openPacket(outer, {}).map(hex)).toEqual([PING, NACK].map(hex))
+  expect(decryptAndUnpackPacket(outer, {}).map(hex)).toEqual([PING, NACK].map(hex))
 })
 
 test('the complete parts of a truncated compound message are still delivered', () => {
   const [packet = NACK] = sealPacket([PING, NACK, NACK], plain)
-  expect(openPacket(packet.subarray(0, packet.length - 10), {}).map(hex)).toEqual([hex(PING)])
+  expect(decryptAndUnpackPacket(packet.subarray(0, packet.length - 10), {}).map(hex)).toEqual([
+    hex(PING),
+  ])
 })
 
 test('empty and unknown parts of a compound message are dropped, and the other parts are delivered', () => {
   const mixed = Uint8Array.of(7, 3, 0, 0, 0, 1, 0, NACK.length, 99, ...NACK)
-  expect(openPacket(mixed, {}).map(hex)).toEqual([hex(NACK)])
+  expect(decryptAndUnpackPacket(mixed, {}).map(hex)).toEqual([hex(NACK)])
 })
 
 test('packets that memberlist refuses are also refused, with an error that says why', () => {
@@ -91,32 +95,34 @@ test('packets that memberlist refuses are also refused, with an error that says 
     ],
   ]
   for (const [packet, sentence] of refused)
-    expect(() => openPacket(packet, {}), sentence).toThrow(sentence)
+    expect(() => decryptAndUnpackPacket(packet, {}), sentence).toThrow(sentence)
 })
 
 test('a node with a key refuses packets with an unknown key and packets without encryption', () => {
   const keyring = new Keyring([random.bytes(32)])
   const [foreign = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([random.bytes(32)]) })
-  expect(() => openPacket(foreign, { keyring })).toThrow(
+  expect(() => decryptAndUnpackPacket(foreign, { keyring })).toThrow(
     "none of the receiver's keys can decrypt the message",
   )
-  expect(() => openPacket(PING, { keyring })).toThrow(PacketRefusedError)
+  expect(() => decryptAndUnpackPacket(PING, { keyring })).toThrow(PacketRefusedError)
 })
 
 test('a packet is decrypted with any key of the keyring, not only the primary', () => {
   const old = random.bytes(16)
   const fresh = random.bytes(32)
   const [packet = NACK] = sealPacket([PING], { ...plain, keyring: new Keyring([old]) })
-  expect(openPacket(packet, { keyring: new Keyring([fresh, old]) }).map(hex)).toEqual([hex(PING)])
+  expect(decryptAndUnpackPacket(packet, { keyring: new Keyring([fresh, old]) }).map(hex)).toEqual([
+    hex(PING),
+  ])
 })
 
 test('a small packet is refused if it decompresses to too much data or has too many layers', () => {
   const bomb = compress(new Uint8Array(3 << 20).fill(8))
   expect(bomb.length).toBeLessThan(65_507)
-  expect(() => openPacket(bomb, {})).toThrow('exceeds limit')
+  expect(() => decryptAndUnpackPacket(bomb, {})).toThrow('exceeds limit')
   let nested = PING
   for (let i = 0; i < 20; i++) nested = compress(nested)
-  expect(() => openPacket(nested, {})).toThrow('nested deeper')
+  expect(() => decryptAndUnpackPacket(nested, {})).toThrow('nested deeper')
 })
 
 test('arbitrary bytes are either decoded, or fail with CodecError or PacketRefusedError', () => {
@@ -124,7 +130,8 @@ test('arbitrary bytes are either decoded, or fail with CodecError or PacketRefus
   fc.assert(
     fc.property(fc.uint8Array({ maxLength: 120 }), fc.boolean(), (packet, isKeyed) => {
       try {
-        for (const part of openPacket(packet, isKeyed ? { keyring } : {})) decodeMessage(part)
+        for (const part of decryptAndUnpackPacket(packet, isKeyed ? { keyring } : {}))
+          decodeMessage(part)
       } catch (thrown) {
         expect(thrown instanceof CodecError || thrown instanceof PacketRefusedError).toBe(true)
       }

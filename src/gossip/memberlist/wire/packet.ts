@@ -37,7 +37,7 @@ export interface SealOptions {
  * check the size of a packet: `PacketSender` chooses messages that fit.
  */
 export function sealPacket(parts: readonly Uint8Array[], options: PacketOptions): Uint8Array[] {
-  return groupParts(parts).map(group => sealGroup(group, options))
+  return groupParts(parts).map(group => encodeGroupAsPacket(group, options))
 }
 
 interface PacketOptions extends SealOptions {
@@ -57,7 +57,7 @@ export interface OpenOptions {
  * skipped.
  * @throws PacketRefusedError or CodecError if the packet is invalid
  */
-export function openPacket(packet: Uint8Array, options: OpenOptions): Uint8Array[] {
+export function decryptAndUnpackPacket(packet: Uint8Array, options: OpenOptions): Uint8Array[] {
   if (packet.length === 0) throw new PacketRefusedError('the packet is empty')
   const state: UnpackState = {
     parts: [],
@@ -79,7 +79,7 @@ const DEPTH_MAX = 8
 const DECOMPRESSED_BYTES_MAX = 1 << 20
 
 /**
- * The messages that `openPacket` has extracted so far, and how many more messages and decompressed
+ * The messages that `decryptAndUnpackPacket` has extracted so far, and how many more messages and decompressed
  * bytes it will accept.
  */
 interface UnpackState {
@@ -116,7 +116,7 @@ function encodeCompound(parts: readonly Uint8Array[]): Uint8Array {
   return concat([header, ...parts])
 }
 
-function sealGroup(group: readonly Uint8Array[], options: PacketOptions): Uint8Array {
+function encodeGroupAsPacket(group: readonly Uint8Array[], options: PacketOptions): Uint8Array {
   const message = group.length === 1 ? (group[0] as Uint8Array) : encodeCompound(group)
   const compressed = options.compress ? compress(message) : message
   const shorter = compressed.length < message.length ? compressed : message

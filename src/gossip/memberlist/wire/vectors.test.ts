@@ -13,7 +13,7 @@ import {
   type StreamMessage,
   type Versions,
 } from './messages.ts'
-import { openPacket, sealPacket } from './packet.ts'
+import { decryptAndUnpackPacket, sealPacket } from './packet.ts'
 import { StreamReader, sealStream } from './stream.ts'
 
 // The test vectors were recorded from Serf 0.9.4 and 0.10.1, and from memberlist itself. Each vector
@@ -81,7 +81,7 @@ test('there are 92 recorded packets and streams without a label', () => {
 for (const vector of VECTORS) {
   test(`recorded ${vector.transport} ${vector.name} decodes to its fields`, () => {
     if (vector.transport === 'udp') {
-      expect(openPacket(bytes(vector.hex), openOptions(vector)).map(decodeMessage)).toEqual(
+      expect(decryptAndUnpackPacket(bytes(vector.hex), openOptions(vector)).map(decodeMessage)).toEqual(
         packetMessages(vector),
       )
     } else {

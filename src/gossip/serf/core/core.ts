@@ -246,7 +246,7 @@ export class SerfCore {
         'another node has the same name as this node; no vote is held, because conflict resolution is disabled'
       return [warning(sentence, { member: name })]
     }
-    return this.state === 'alive' ? this.queries.startVote(rival, nowMs) : []
+    return this.state === 'alive' ? this.queries.startNameVote(rival, nowMs) : []
   }
 
   // Called by the driver for operations of this node

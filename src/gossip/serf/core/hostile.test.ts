@@ -103,7 +103,7 @@ test('5,000 corrupted snapshot files are read as far as possible, and compacting
     const again = new Snapshot(false)
     expect(again.replay(record.formatCompacted())).toBe(0)
     expect([again.clocks, [...again.nodes]]).toEqual([record.clocks, [...record.nodes]])
-    Snapshot.isForeign(text)
+    Snapshot.isUnrelatedFile(text)
   }
 })
 

@@ -134,7 +134,7 @@ export class Queries {
     this.clock.increment()
     const { ltime, id } = message
     const deadlineMs = nowMs + timeoutMs
-    const responsesMax = this.#countReachable() + 16 // some members may have just joined
+    const responsesMax = this.#countReachableMembers() + 16 // some members may have just joined
     const acknowledgedBy = new Set<string>()
     const respondedBy = new Set<string>()
     this.#sent.set(ltime, { id, deadlineMs, acknowledgedBy, respondedBy, responsesMax })
@@ -150,7 +150,7 @@ export class Queries {
   }
 
   /** Starts a vote on this node's name, because the node at `rival` has the same name. */
-  startVote(rival: Address, nowMs: number): SerfEffect[] {
+  startNameVote(rival: Address, nowMs: number): SerfEffect[] {
     if (this.#nameVote !== undefined || nowMs < this.#nextNameVoteMs) return []
     const { name } = this.#config
     const timeoutMs = Math.max(NAME_VOTE_MS_MIN, this.#defaultTimeoutMs())
@@ -242,7 +242,7 @@ export class Queries {
 
   /** Sends the votes that are due, and ends this node's queries at their deadlines. */
   tick(nowMs: number): SerfEffect[] {
-    const effects: SerfEffect[] = this.#castVotes(nowMs)
+    const effects: SerfEffect[] = this.#castNameConflictVotes(nowMs)
     for (const [ltime, query] of this.#sent) {
       if (nowMs < query.deadlineMs) continue
       this.#sent.delete(ltime)
@@ -261,12 +261,12 @@ export class Queries {
   /**
    * Counts the members that can respond to a query, including this node and members that are leaving.
    */
-  #countReachable(): number {
+  #countReachableMembers(): number {
     return Math.max(1, this.#members.count('alive') + this.#members.count('leaving'))
   }
 
   #defaultTimeoutMs(): number {
-    const factor = QUERY_TIMEOUT_MULT * Math.ceil(Math.log10(this.#countReachable() + 1))
+    const factor = QUERY_TIMEOUT_MULT * Math.ceil(Math.log10(this.#countReachableMembers() + 1))
     return this.#config.gossipIntervalMs * factor
   }
 
@@ -277,12 +277,12 @@ export class Queries {
     // Internal queries don't emit that effect, so their time must be saved explicitly.
     const saveTime: SerfEffect = { kind: 'save-query-time', ltime }
     if (name === '_serf_ping') return [saveTime]
-    if (name === '_serf_conflict') return [saveTime, ...this.#planVote(query, nowMs)]
+    if (name === '_serf_conflict') return [saveTime, ...this.#planNameConflictVote(query, nowMs)]
     if (isKeyQuery(name)) return [saveTime, { kind: 'key-query', query }]
     return [saveTime, warning('ignored an unknown internal query', { name, bytes: payload.length })]
   }
 
-  #planVote(query: ReceivedQuery, nowMs: number): SerfEffect[] {
+  #planNameConflictVote(query: ReceivedQuery, nowMs: number): SerfEffect[] {
     const name = Buffer.from(query.message.payload).toString()
     if (name === this.#config.name) return [] // don't vote in a conflict about this node's own name
     if (this.#plannedVotes.length >= PLANNED_VOTES_MAX)
@@ -296,7 +296,7 @@ export class Queries {
     return []
   }
 
-  #castVotes(nowMs: number): SerfEffect[] {
+  #castNameConflictVotes(nowMs: number): SerfEffect[] {
     const dueVotes = this.#plannedVotes.filter(({ dueMs }) => dueMs <= nowMs)
     this.#plannedVotes = this.#plannedVotes.filter(({ dueMs }) => dueMs > nowMs)
     return dueVotes.flatMap(({ query, name }) => {

@@ -54,7 +54,7 @@ export class SeenEvents {
     if (events.length >= PER_LTIME_MAX) return false
     if (events.some(event => event.name === name && sameBytes(event.payload, payload))) return false
     const copy = payload.slice() // because the payload is a view of the packet
-    this.#replace(index, { ltime, events: [...events, { name, payload: copy }] })
+    this.#replaceSlot(index, { ltime, events: [...events, { name, payload: copy }] })
     if (this.#bytes > EVENTS_BYTES_MAX) this.#dropOldestExcept(ltime)
     return true
   }
@@ -64,10 +64,10 @@ export class SeenEvents {
     if (times.length === 0) return
     const oldest = Math.min(...times)
     this.#droppedLtime = Math.max(this.#droppedLtime, oldest)
-    this.#replace(oldest % LTIMES_REMEMBERED, undefined)
+    this.#replaceSlot(oldest % LTIMES_REMEMBERED, undefined)
   }
 
-  #replace(index: number, slot: EventSlot): void {
+  #replaceSlot(index: number, slot: EventSlot): void {
     this.#bytes += countSlotBytes(slot) - countSlotBytes(this.#slots[index])
     this.#slots[index] = slot
   }

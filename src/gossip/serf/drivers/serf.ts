@@ -93,7 +93,7 @@ export class Serf implements AsyncDisposable {
    */
   readonly #conflicts = new Map<string, { readonly rival: string; readonly lastSeenMs: number }>()
   /**
-   * The names for which `#confirmConflict` is currently pinging both addresses, to find out whether the
+   * The names for which `#confirmNameConflict` is currently pinging both addresses, to find out whether the
    * conflict is real.
    */
   readonly #unconfirmedConflicts = new Set<string>()
@@ -145,7 +145,7 @@ export class Serf implements AsyncDisposable {
       changed: (change, member) =>
         this.#performEffects(core.handleMemberChange(change, member, this.#nowMs())),
       conflict: (member, rival) => {
-        void this.#confirmConflict(member.name, member, rival)
+        void this.#confirmNameConflict(member.name, member, rival)
         this.#performEffects(core.handleNameConflict(member.name, rival, this.#nowMs()))
       },
       pingDone: (member, rttMs, payload) =>
@@ -246,7 +246,7 @@ export class Serf implements AsyncDisposable {
    * has moved also appears with two addresses for a while, but it isn't recorded, because its old
    * address doesn't respond.
    */
-  async #confirmConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
+  async #confirmNameConflict(name: string, { ip, port }: Address, rival: Address): Promise<void> {
     const memberlist = this.#memberlist
     const unconfirmed = this.#unconfirmedConflicts
     if (memberlist === undefined || unconfirmed.has(name) || unconfirmed.size >= CONFLICTS_MAX) return
@@ -373,7 +373,7 @@ export class Serf implements AsyncDisposable {
    * Changes or lists the keys of all members. Never rejects.
    * @param key in base64; undefined for `list`
    */
-  keys(operation: KeyOperation, key?: string): ReturnType<KeyRequests['send']> {
+  runKeyOperation(operation: KeyOperation, key?: string): ReturnType<KeyRequests['send']> {
     return this.#keyRequests.send(operation, key)
   }
 
@@ -487,7 +487,7 @@ export class Serf implements AsyncDisposable {
 
   #deliver(event: SerfEvent): void {
     this.#snapshotFile?.append(this.#snapshotFile.snapshot.recordEvent(event))
-    if (event.kind === 'conflict-lost') void this.#pauseUntilRivalIsGone(event)
+    if (event.kind === 'conflict-lost') void this.#pauseUntilNameIsFree(event)
     this.#events.notify(event)
     if (isMemberEvent(event)) this.#reportChange()
   }
@@ -519,7 +519,7 @@ export class Serf implements AsyncDisposable {
    * responding. HashiCorp's Serf shuts down permanently instead, so an attacker who forges votes can
    * take a Serf agent out of the cluster until it is restarted.
    */
-  async #pauseUntilRivalIsGone({ name, responses, matching }: ConflictLostEvent): Promise<void> {
+  async #pauseUntilNameIsFree({ name, responses, matching }: ConflictLostEvent): Promise<void> {
     const { clock, log } = this.#deps
     const rival = this.#rival
     if (this.state() !== 'alive' || rival === undefined) return

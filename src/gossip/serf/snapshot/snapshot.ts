@@ -61,7 +61,7 @@ export class Snapshot {
   }
 
   /** Returns true if `text` isn't empty and doesn't look like a Serf snapshot file. */
-  static isForeign(text: string): boolean {
+  static isUnrelatedFile(text: string): boolean {
     const lines = text.split('\n')
     const incompleteLine = lines.pop() ?? ''
     const content = lines.filter(line => line !== '' && !line.startsWith('#'))

@@ -20,7 +20,7 @@ import type { ServiceSpec } from '../../supervisor/index.ts'
 import { type KnownMember, listAllowedMembers } from '../members.ts'
 import {
   listSocketsToBlock,
-  isAnnounced,
+  isAnnouncedExternally,
   type OwnedPort,
   type PortRules,
   computePortRules,
@@ -30,9 +30,9 @@ import {
 import type { FirewallSettings } from '../schema.ts'
 import type { FirewallAlert } from '../sentences.ts'
 import {
-  hasMark,
+  hasDigestMark,
   LIST_RULES,
-  buildMarkCommand,
+  buildDigestMarkCommand,
   METADATA_SET,
   parseMetadataCounters,
   buildBlockMetadataCommands,
@@ -222,7 +222,7 @@ export class Firewall {
     if (enabled !== true && specs.length === 0) return []
     if (this.#problem !== undefined)
       return [{ code: 'ports-open', problem: this.#problem, ports: this.#listPortsToBlock(specs) }]
-    const announced = specs.filter(spec => isAnnounced(spec, this.#config.feedsTraefik))
+    const announced = specs.filter(spec => isAnnouncedExternally(spec, this.#config.feedsTraefik))
     const services = [...new Set(announced.map(({ name, replicaOf }) => replicaOf ?? name))]
     const addresses = this.#refused
     return [
@@ -244,7 +244,7 @@ export class Firewall {
     this.#udpSockets = listReachableSockets('udp')
     const list = (...args: string[]) => runProgram('nft', ...args).catch(() => '')
     const rules = await list(...LIST_RULES)
-    if (!hasMark(rules, this.#loaded ?? '')) this.#loaded = undefined
+    if (!hasDigestMark(rules, this.#loaded ?? '')) this.#loaded = undefined
     const sets = await Promise.all(
       parseRefusedSetNames(rules).map(set => list(`list set ${this.#table} ${set}`)),
     )
@@ -311,7 +311,7 @@ export class Firewall {
     const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
     const sockets = [...this.#udpSockets, ...this.#otherUdpPorts.renew(others, nowMs)]
     const closed = [...rules.closed, ...listSocketsToBlock(sockets, rules)]
-    const reserved = hasOnlySynCookies() ? [] : this.#reserved.renew(rules.reserved, nowMs)
+    const reserved = alwaysUsesSynCookies() ? [] : this.#reserved.renew(rules.reserved, nowMs)
     const ready = new Set(this.sources.readyPorts())
     const readyPorts = reserved.map(({ port }) => port).filter(port => ready.has(port))
     const allowed = [...this.#members.map(({ ip }) => ip), ...this.sources.settings().allow]
@@ -350,7 +350,7 @@ export class Firewall {
     if (text === this.#loaded) return
     const path = join(this.#config.runDir, 'firewall.nft')
     const mark =
-      text === buildDeleteTableCommands(this.#table) ? '' : buildMarkCommand(this.#table, text)
+      text === buildDeleteTableCommands(this.#table) ? '' : buildDigestMarkCommand(this.#table, text)
     const run = (commands: string) => {
       writeFileSync(path, commands, { mode: 0o600 })
       return runProgram('nft', '-f', path)
@@ -387,7 +387,7 @@ function listReachableSockets(protocol: OwnedPort['protocol']): OwnedPort[] {
  * Returns true if the kernel responds to every TCP handshake with a SYN cookie. Such a response doesn't
  * belong to any user, so the firewall rules can't use it to tell which user is listening on a port.
  */
-function hasOnlySynCookies(): boolean {
+function alwaysUsesSynCookies(): boolean {
   return (
     tryProcAccess('', () => readFileSync('/proc/sys/net/ipv4/tcp_syncookies', 'utf8')).trim() === '2'
   )

@@ -2,7 +2,7 @@ import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
 import { type OutputLine, splitLines, decodeLine } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
-import { timesPath } from './log-tail.ts'
+import { timesFilePath } from './log-tail.ts'
 
 /** A line of a log file. */
 export interface StoredLine {
@@ -36,7 +36,7 @@ export class LogReader implements Disposable {
    */
   constructor(path: string, isShown: (text: string) => boolean = () => true) {
     this.#isShown = isShown
-    this.#times = new LogTimes(timesPath(path), 'r')
+    this.#times = new LogTimes(timesFilePath(path), 'r')
     try {
       this.#fd = openSync(path, 'r')
     } catch (failure) {
@@ -66,7 +66,7 @@ export class LogReader implements Disposable {
     const { begin, end } = this
     // Discard the cached chunk, because more lines may have been deleted since it was read.
     this.#chunk = Buffer.alloc(0)
-    return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeleted(begin, end) : begin
+    return begin < end && this.#read(begin, 1)[0] === 0 ? this.#skipDeletedLines(begin, end) : begin
   }
 
   /**
@@ -127,18 +127,18 @@ export class LogReader implements Disposable {
     this.#times[Symbol.dispose]()
   }
 
-  *#linesFromRecord(first: number, from: number): Generator<StoredLine> {
-    for (let index = Math.max(1, first); index < this.#times.count; index++) {
+  *#linesFromRecord(firstRecord: number, from: number): Generator<StoredLine> {
+    for (let index = Math.max(1, firstRecord); index < this.#times.count; index++) {
       const { offset: recordEnd, atMs } = this.#times.get(index)
       let begin = Math.max(from, this.#times.get(index - 1).offset)
       while (begin < recordEnd) {
-        if (this.#read(begin, 1)[0] === 0) begin = this.#skipDeleted(begin, recordEnd)
+        if (this.#read(begin, 1)[0] === 0) begin = this.#skipDeletedLines(begin, recordEnd)
         if (begin === recordEnd) break
         const lines = this.#linesBetween(begin, recordEnd)
         if (lines.length === 0) return // The file was truncated.
         for (const { text, bytes } of lines) {
           const end = begin + bytes
-          if (text.startsWith('\0') && this.#skipDeleted(begin, recordEnd) > begin) break
+          if (text.startsWith('\0') && this.#skipDeletedLines(begin, recordEnd) > begin) break
           if (this.#isShown(text)) yield { atMs, text, begin, end }
           begin = end
         }
@@ -151,7 +151,7 @@ export class LogReader implements Disposable {
    * zeros, but a real line can also start with zeros. Zeros count as deleted only if they fill a whole
    * block or follow another zero.
    */
-  #skipDeleted(begin: number, end: number): number {
+  #skipDeletedLines(begin: number, end: number): number {
     const afterHole = skipHole(this.#fd, begin, end)
     if (afterHole > begin || begin === 0 || this.#read(begin - 1, 1)[0] !== 0) return afterHole
     const zeros = this.#read(begin, Math.min(end - begin, BLOCK_BYTES))

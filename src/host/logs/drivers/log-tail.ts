@@ -187,7 +187,7 @@ export class LogTail {
     this.#keptLines = deps.keptLines
     this.#onLine = onLine
     this.#fd = openSync(path, constants.O_RDWR | constants.O_CREAT, 0o600)
-    this.#times = new LogTimes(timesPath(path), 'r+')
+    this.#times = new LogTimes(timesFilePath(path), 'r+')
     this.#readOffset = Math.max(0, this.#times.end)
     // After a power failure, a sink may have received lines that the file has since lost. A line's ID
     // contains its offset, so new lines at the same offsets would reuse the IDs of those lost lines.
@@ -197,7 +197,7 @@ export class LogTail {
     if (shippedEnd > fstatSync(this.#fd).size) this.#readOffset = shippedEnd
     this.#share = new TimeShare(deps.clock)
     this.#canWatch = onLine !== undefined
-    this.#watch()
+    this.#watchFile()
     this.#poll()
   }
 
@@ -241,7 +241,7 @@ export class LogTail {
     this.#skipped = { bytes: 0, loggedAtMs: this.#clock.nowMs() }
   }
 
-  #watch(): void {
+  #watchFile(): void {
     if (!this.#canWatch || this.#watcher !== undefined) return
     try {
       this.#watcher = watch(this.#path, { persistent: false }, () => this.#onWrite())
@@ -285,7 +285,7 @@ export class LogTail {
     } else if (this.#canWatch && this.#watcher === undefined) {
       // Only go back to watching the file if this poll found nothing new. The next poll picks up
       // anything that was written before the watch began.
-      if (this.#readOffset === offset) this.#watch()
+      if (this.#readOffset === offset) this.#watchFile()
       this.#pollAfter(POLL_MS.busy)
     } else if (this.#canWatch && !this.#isKeptForSink && !this.#hasFailed)
       this.#pollAfter(POLL_MS.watched, POLL_MS.watched)
@@ -548,7 +548,7 @@ export class LogTail {
     const onEnd = (hasSucceeded: boolean) => {
       if (!hasSucceeded && this.#readFreeBytes() < 2 * bytes) this.#makeRoom(stepBytes, false)
     }
-    this.#fallocate('--keep-size', begin, bytes, onEnd, timesPath(this.#path))
+    this.#fallocate('--keep-size', begin, bytes, onEnd, timesFilePath(this.#path))
     return true
   }
 
@@ -616,10 +616,10 @@ function roundDownToBlock(bytes: number): number {
 
 /** Deletes a log and its `.times` file. */
 export function deleteLog(path: string): void {
-  for (const each of [path, timesPath(path)]) rmSync(each, { force: true })
+  for (const each of [path, timesFilePath(path)]) rmSync(each, { force: true })
 }
 
 /** Returns the path of the file that stores the timestamps of a log's lines. */
-export function timesPath(path: string): string {
+export function timesFilePath(path: string): string {
   return `${path}.times`
 }

@@ -54,7 +54,7 @@ export class LogTimes implements Disposable {
   constructor(path: string, mode: 'r' | 'r+') {
     this.#path = path
     this.#fd = openSync(path, mode === 'r' ? 'r' : constants.O_RDWR | constants.O_CREAT, 0o600)
-    this.#readLast()
+    this.#loadStateFromFile()
   }
 
   get count(): number {
@@ -83,7 +83,7 @@ export class LogTimes implements Disposable {
   }
 
   get(index: number): LogTime {
-    const [offset, atMs] = this.#read(index).split(' ').map(Number)
+    const [offset, atMs] = this.#readRecordText(index).split(' ').map(Number)
     // Fall back to 0, because a power failure can corrupt a record.
     return { offset: offset || 0, atMs: (index > 0 && atMs) || 0 }
   }
@@ -126,7 +126,7 @@ export class LogTimes implements Disposable {
     first.write(Buffer.from(systemRandom.bytes(7)).toString('hex'), TIME.begin, 'latin1')
     ftruncateSync(this.#fd, Math.min(this.bytes, RECORD_BYTES))
     writeSync(this.#fd, first, 0, RECORD_BYTES, 0)
-    this.#readLast()
+    this.#loadStateFromFile()
   }
 
   /** Records that the new lines, up to `offset`, were written at `atMs`. */
@@ -153,14 +153,14 @@ export class LogTimes implements Disposable {
     const kept = Buffer.alloc((this.#count - first) * RECORD_BYTES)
     readSync(this.#fd, kept, 0, kept.length, first * RECORD_BYTES)
     kept.write(this.#generation, TIME.begin, 'latin1')
-    this.#replace(kept)
+    this.#replaceFile(kept)
   }
 
   [Symbol.dispose](): void {
     closeSync(this.#fd)
   }
 
-  #replace(records: Buffer): void {
+  #replaceFile(records: Buffer): void {
     const temporary = `${this.#path}.new`
     try {
       writeFileSync(temporary, records, { mode: 0o600 })
@@ -170,21 +170,21 @@ export class LogTimes implements Disposable {
     }
     closeSync(this.#fd)
     this.#fd = openSync(this.#path, 'r+')
-    this.#readLast()
+    this.#loadStateFromFile()
   }
 
-  #read(index: number): string {
+  #readRecordText(index: number): string {
     const record = Buffer.alloc(RECORD_BYTES)
     readSync(this.#fd, record, 0, RECORD_BYTES, index * RECORD_BYTES)
     return record.toString('latin1')
   }
 
-  #readLast(): void {
+  #loadStateFromFile(): void {
     this.reservedBytes = 0
     // Round down, because a full disk can leave a partial last record.
     this.#count = Math.floor(this.bytes / RECORD_BYTES)
     this.#last = this.#count === 0 ? undefined : this.get(this.#count - 1)
-    const generation = this.#read(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')
+    const generation = this.#readRecordText(0).slice(TIME.begin, TIME.end).replace(/\W/g, '0')
     this.#generation = this.#count === 0 ? '' : generation
     this.#canExtendLast = false
   }

@@ -2,7 +2,7 @@ import { existsSync, readdirSync, statSync, truncateSync, utimesSync } from 'nod
 import { join } from 'node:path'
 import { hasCode } from '../../../base/tools/index.ts'
 import { type StoredLine, LogReader } from './log-reader.ts'
-import { deleteLog, type KeptLines, timesPath } from './log-tail.ts'
+import { deleteLog, type KeptLines, timesFilePath } from './log-tail.ts'
 import { LogTimes } from './log-times.ts'
 
 /** The name of the log that holds HAProxy's standard output. Services can't use this name. */
@@ -106,9 +106,9 @@ export function deleteOldLogs(
   let keptBytes = 0
   for (const [index, { path, ageMs }] of aged.sort((a, b) => a.ageMs - b.ageMs).entries()) {
     if (ageMs <= KEEP_MS && index < REMOVED_SERVICE_LOGS_MAX) continue
-    const unshipped = measureUnshipped(path, keptLines)
+    const unshipped = measureUnshippedBytes(path, keptLines)
     if (unshipped === undefined) deleteLog(path)
-    else if ((keptBytes += unshipped.bytes) > unshipped.bytesMax) deleteLines(path)
+    else if ((keptBytes += unshipped.bytes) > unshipped.bytesMax) eraseLogKeepingSize(path)
   }
 }
 
@@ -116,8 +116,8 @@ export function deleteOldLogs(
  * Returns how many bytes of a log haven't been shipped yet, and the maximum number of bytes to keep for
  * sinks. Returns undefined if nothing is waiting to be shipped.
  */
-function measureUnshipped(path: string, keptLines: KeptLines | undefined) {
-  if (keptLines === undefined || !existsSync(timesPath(path))) return undefined
+function measureUnshippedBytes(path: string, keptLines: KeptLines | undefined) {
+  if (keptLines === undefined || !existsSync(timesFilePath(path))) return undefined
   using reader = new LogReader(path)
   const kept = keptLines(path, reader.generation)
   if (kept === undefined || kept.from >= reader.end) return undefined
@@ -128,12 +128,12 @@ function measureUnshipped(path: string, keptLines: KeptLines | undefined) {
  * Deletes all lines of a log, but keeps the file's length, so that a sink can be told how many bytes it
  * has missed.
  */
-function deleteLines(path: string): void {
+function eraseLogKeepingSize(path: string): void {
   const { size, atime, mtime } = statSync(path)
   truncateSync(path, 0)
   truncateSync(path, size)
   utimesSync(path, atime, mtime)
-  using times = new LogTimes(timesPath(path), 'r+')
+  using times = new LogTimes(timesFilePath(path), 'r+')
   times.removeBefore(times.end)
 }
 

@@ -1,6 +1,6 @@
 import type { LogReader } from '../drivers/log-reader.ts'
 import type { LogRecord } from '../record.ts'
-import { resolveOffset, type Position } from './positions.ts'
+import { resolveResumeOffset, type Position } from './positions.ts'
 import type { RecordFactory } from './records.ts'
 import { LineGroup } from './stack-traces.ts'
 
@@ -40,7 +40,7 @@ const UNREAD_WAIT_MS_MAX = 3_000
 export function readPagePart(reader: LogReader, factory: RecordFactory, query: PartQuery): PagePart {
   const { generation } = reader
   const records: LogRecord[] = []
-  let offset = resolveOffset(generation, query.after)
+  let offset = resolveResumeOffset(generation, query.after)
   let bytes = 0
   let group: LineGroup | undefined
   const part = (more: boolean) => ({ records, next: { generation, offset }, bytes, more })

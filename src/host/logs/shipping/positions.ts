@@ -40,6 +40,6 @@ export function parsePositions(text: string): Map<string, Position> {
  * Returns the offset at which to continue reading a log. It is 0 if the position belongs to another
  * generation of the log.
  */
-export function resolveOffset(generation: string, position: Position | undefined): number {
+export function resolveResumeOffset(generation: string, position: Position | undefined): number {
   return position?.generation === generation ? position.offset : 0
 }

@@ -89,7 +89,7 @@ export class RecordFactory {
   }
 
   #parseLine(text: string): ParsedLineFields | undefined {
-    return this.#log === AGENT_LOG ? parseOwnLine(text) : this.#host.parseLine(this.#log, text)
+    return this.#log === AGENT_LOG ? parseAgentLogLine(text) : this.#host.parseLine(this.#log, text)
   }
 }
 
@@ -103,11 +103,11 @@ function resolveOrigin(log: string): Pick<LogRecord, 'dataset' | 'service' | 'in
 }
 
 /** Formats a line of the agent's own log for storage, as `TIME SEVERITY TEXT`. */
-export function formatOwnLine({ atMs, severity, text }: AgentLogLine): string {
+export function formatAgentLogLine({ atMs, severity, text }: AgentLogLine): string {
   return `${Math.round(atMs)} ${severity} ${text.slice(0, OWN_CHARACTERS_MAX).replaceAll('\n', ' ')}\n`
 }
 
-function parseOwnLine(line: string): ParsedLineFields {
+function parseAgentLogLine(line: string): ParsedLineFields {
   const [, atMs, severity, text] = /^(\d{1,15}) ([0-7]) (.*)$/s.exec(line) ?? []
   return text === undefined ? { text: line } : { atMs: Number(atMs), severity: Number(severity), text }
 }

@@ -64,12 +64,12 @@ export class CommandRun {
   }
 
   /**
-   * Returns the output lines after the first `count` lines, leaving out any that are no longer in
-   * memory. The returned `count` is the total number of lines so far.
+   * Returns the output lines after the first `seenLineCount` lines, leaving out any that are no longer in
+   * memory. The returned `seenLineCount` is the total number of lines so far.
    */
-  outputAfter(count: number): { readonly lines: readonly string[]; readonly count: number } {
+  outputAfter(seenLineCount: number): { readonly lines: readonly string[]; readonly count: number } {
     const { lines } = this.#output
-    const first = Math.max(0, lines.length - (this.#lineCount - count))
+    const first = Math.max(0, lines.length - (this.#lineCount - seenLineCount))
     return { lines: lines.slice(first), count: this.#lineCount }
   }
 

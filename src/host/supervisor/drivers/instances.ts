@@ -95,11 +95,11 @@ export class Instances {
     // Don't start any service until the previous agent's instances have been adopted, because one of
     // them may still be using the port that the service needs.
     await this.#waitForDocker(Promise.all(added.map(({ adopting }) => adopting)))
-    const containers = this.#activate(added.filter(({ spec }) => spec.image !== undefined))
+    const containers = this.#superviseOnceAdopted(added.filter(({ spec }) => spec.image !== undefined))
     containers.catch((failure: unknown) =>
       this.#deps.log.error({ reason: messageOf(failure) }, 'cannot adopt containers'),
     )
-    await this.#activate(added.filter(({ spec }) => spec.image === undefined))
+    await this.#superviseOnceAdopted(added.filter(({ spec }) => spec.image === undefined))
     // Don't wait for containers, because pulling an image can take a long time. The same applies to
     // services that have `before` steps.
     const quick = this.all().filter(({ spec }) => (spec.image ?? spec.before) === undefined)
@@ -120,7 +120,7 @@ export class Instances {
    * Waits until all the new services have been adopted, and then lets the supervisor start and stop
    * them.
    */
-  async #activate(added: readonly Service[]): Promise<void> {
+  async #superviseOnceAdopted(added: readonly Service[]): Promise<void> {
     await Promise.all(added.map(({ adopting }) => adopting))
     await this.#removeDuplicates(added)
     for (const { spec } of added) {

@@ -2,7 +2,12 @@ import { type Clock, groupBy } from '../../../base/tools/index.ts'
 import type { ServiceAlert } from '../sentences.ts'
 import { hasLimits } from '../spec.ts'
 import type { ServiceStatus } from '../status.ts'
-import { hasSlices, readForkRefusals, readProcessScope, countTasks } from './process/slices.ts'
+import {
+  canCreateSystemdScopes,
+  readForkRefusals,
+  readProcessScope,
+  countTasks,
+} from './process/slices.ts'
 import { readSharedMemoryUsage } from './process/writable-layer.ts'
 
 /** How long an alert stays active after its limit was last reached. */
@@ -38,7 +43,7 @@ export class LimitWatch {
     const nowMs = this.#clock.nowMs()
     for (const [key, { untilMs }] of this.#reachedLimits)
       if (untilMs < nowMs) this.#reachedLimits.delete(key)
-    for (const alert of [...this.#findNewForkRefusals(), ...findFullSharedMemory(services)])
+    for (const alert of [...this.#findNewTaskLimitHits(), ...findFullSharedMemory(services)])
       this.#reachedLimits.set(`${alert.code} ${alert.application}`, {
         alert,
         untilMs: nowMs + ALERT_MS,
@@ -46,9 +51,9 @@ export class LimitWatch {
     this.#unlimited = findUnenforcedLimits(services)
   }
 
-  #findNewForkRefusals() {
+  #findNewTaskLimitHits() {
     const before = this.#refusals
-    const now = hasSlices() ? readForkRefusals() : []
+    const now = canCreateSystemdScopes() ? readForkRefusals() : []
     this.#refusals = new Map(now.map(({ group, count }) => [group, count]))
     return now
       .filter(({ group, count }) => before !== undefined && count > (before.get(group) ?? 0))
@@ -68,7 +73,7 @@ function findUnenforcedLimits(services: readonly ServiceStatus[]): ServiceAlert[
     const isLimitedByDocker = spec.image !== undefined && spec.application === undefined
     if (pid === undefined || state !== 'ready' || !hasLimits(spec) || isLimitedByDocker)
       return undefined
-    if (!hasSlices()) return 'no-systemd'
+    if (!canCreateSystemdScopes()) return 'no-systemd'
     const scope = readProcessScope(pid)
     if (scope !== undefined) return countTasks(scope) === undefined ? 'no-controller' : undefined
     return spec.image !== undefined ? 'container' : adopted ? 'adopted' : undefined

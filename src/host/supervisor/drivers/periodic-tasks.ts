@@ -10,7 +10,7 @@ const CLEANUP_MS = 3_600_000
 const PORT_CHECK_MS = 2_000
 
 /** Regularly checks whether another process has taken over the port of a service. */
-export function startPortCheck(instances: Instances, deps: Deps): Timer {
+export function startPortTakeoverCheck(instances: Instances, deps: Deps): Timer {
   return repeatTask(
     deps,
     PORT_CHECK_MS,

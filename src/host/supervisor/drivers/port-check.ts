@@ -11,7 +11,7 @@ import {
   listProcessIds,
   processName,
   tryProcAccess,
-  readProcess,
+  readProcessStat,
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 import type { ForeignListener } from '../status.ts'
@@ -63,7 +63,7 @@ export class PortCheck {
     { wasReady, hasAnswered }: { readonly wasReady: boolean; readonly hasAnswered: boolean },
   ): string | undefined {
     const { port = 0, ip } = this.#spec
-    this.#classifySockets(
+    this.#identifySocketHolders(
       sockets.filter(socket => socket.port === port && this.#mayGetRequests(socket)),
     )
     const holders = [...this.#holders.values()]
@@ -88,7 +88,7 @@ export class PortCheck {
     return areBindIpsConflicting(ip, this.#spec.ip) || (isAnyAddress && !isLoopback(ip))
   }
 
-  #classifySockets(sockets: readonly ListeningSocket[]): void {
+  #identifySocketHolders(sockets: readonly ListeningSocket[]): void {
     const before = this.#holders
     const fresh = sockets.filter(({ name }) => !before.has(name))
     this.#holders = new Map(sockets.map(({ name }) => [name, before.get(name)]))
@@ -122,8 +122,8 @@ export class PortCheck {
    * started, or is part of Docker.
    */
   #mayBelongToInstance(pid: number): boolean {
-    const main = readProcess(this.#pid)
-    const other = readProcess(pid)
+    const main = readProcessStat(this.#pid)
+    const other = readProcessStat(pid)
     if (main === undefined || other === undefined || other.session === main.session) return true
     const isNewDaemon = other.parent === 1 && Number(other.startTime) >= Number(main.startTime)
     return isNewDaemon || DOCKER_PROGRAMS.includes(processName(pid))

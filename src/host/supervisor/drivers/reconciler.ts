@@ -2,7 +2,7 @@ import { type Deps, groupBy, messageOf } from '../../../base/tools/index.ts'
 import { successorHasNewConfig, mayDrainLong } from '../replace-policy.ts'
 import { type ServiceOwner, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { planNextSteps, findReplacedVolumeWriter, type Step } from '../steps.ts'
+import { planNextSteps, findOutgoingVolumeWriter, type Step } from '../steps.ts'
 import type { WantedServices } from '../wanted-services.ts'
 import type { Instances } from './instances.ts'
 import type { Service } from './service.ts'
@@ -87,7 +87,7 @@ export class Reconciler {
     const groups = groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
     const wantedBy = groupBy(wanted, ({ application = '' }) => application)
     const findReplacedWriter = (spec: ServiceSpec) =>
-      findReplacedVolumeWriter(spec, this.#instances.ownedBy(owner), specs)
+      findOutgoingVolumeWriter(spec, this.#instances.ownedBy(owner), specs)
     return [...groups].flatMap(([application, managed]) =>
       planNextSteps(
         wantedBy.get(application) ?? [],
@@ -110,18 +110,18 @@ export class Reconciler {
     if (step.kind === 'start') service.start()
     else if (step.kind === 'remove') void this.#remove(service)
     else if (step.kind === 'wait-for-port')
-      service.reportWait({ code: 'port-taken', port: step.port, holder: step.holder })
+      service.reportWaitReason({ code: 'port-taken', port: step.port, holder: step.holder })
     else if (step.kind === 'wait-for-volume')
-      service.reportWait({ code: 'volume-taken', holder: step.holder })
+      service.reportWaitReason({ code: 'volume-taken', holder: step.holder })
     else if (step.kind === 'start-beside') void this.#startSuccessorAlongside(service)
-    else if (step.kind === 'stop') void this.#stopWithinBudget(service)
+    else if (step.kind === 'stop') void this.#stopWithinDisruptionBudget(service)
   }
 
   async #startSuccessorAlongside(service: Service): Promise<void> {
     const next = this.#wanted.find(service.owner, service.spec.name)
     if (next !== undefined && service.status.instance?.isContainer) {
       service.isBusy = true
-      await service.updateHoldsData(next)
+      await service.checkWhetherInstanceHoldsData(next)
       service.isBusy = false
       this.schedulePass()
       if (service.holdsData || !service.status.difference || this.#deps.isStopping(service.owner))
@@ -130,7 +130,7 @@ export class Reconciler {
     await this.#addSuccessor(service)
   }
 
-  async #stopWithinBudget(service: Service): Promise<void> {
+  async #stopWithinDisruptionBudget(service: Service): Promise<void> {
     if (service.isWaitingForBudget || service.isBusy || this.#withoutImage.has(service)) return
     // Mark the service as busy during the pull, so that another pass doesn't call this method too. A
     // second call to `waitForDisruptionBudget` would cancel the first call's wait.

@@ -58,14 +58,14 @@ export class Runtimes {
       (spec.image !== undefined || (!isWanted && existsSync(paths.dockerTime)))
     return isContainer
       ? new ContainerRuntime(key, spec, paths, this, deps, events)
-      : new ProcessRuntime(spec, paths, deps, events, next => this.#openVolumes(next))
+      : new ProcessRuntime(spec, paths, deps, events, next => this.#assertVolumesAreUsable(next))
   }
 
   /**
    * Checks that a process may start with the service's volumes.
    * @throws LaunchError if a volume is lost
    */
-  async #openVolumes(spec: ServiceSpec): Promise<void> {
+  async #assertVolumesAreUsable(spec: ServiceSpec): Promise<void> {
     await this.guard
       .startServiceIfSafe(this.volumeUserOf(spec), async () => {})
       .catch((cause: unknown) => {

@@ -19,8 +19,8 @@ import { ProbeExplainer, resolveReadinessTarget } from '../probe-rules.ts'
 import type { CheckLimit, ServiceReason } from '../reason.ts'
 import { successorHasNewConfig } from '../replace-policy.ts'
 import {
-  isBroken,
-  isRunaway,
+  isFailureCause,
+  isFarAboveMemoryLimit,
   type MemoryUse,
   findRepeatedMemoryOveruse,
   type ReplaceCause,
@@ -36,7 +36,7 @@ import {
 } from '../spec.ts'
 import { logNewState } from '../state-log.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
-import { type OutdatedReason, findDifference, type ManagedService } from '../steps.ts'
+import { type OutdatedReason, findOutdatedReason, type ManagedService } from '../steps.ts'
 import type { ExitFile } from './exit-file.ts'
 import { PortCheck } from './port-check.ts'
 import { checkReadiness, waitForFreePort } from './readiness.ts'
@@ -198,7 +198,7 @@ export class Service implements ManagedService {
   }
 
   get #difference(): OutdatedReason | undefined {
-    return findDifference(this.#deps.wantedSpec(), this)
+    return findOutdatedReason(this.#deps.wantedSpec(), this)
   }
 
   /**
@@ -239,7 +239,7 @@ export class Service implements ManagedService {
 
   /** Asks the supervisor to replace the instance because it is unhealthy. */
   requestReplacement(cause: ReplaceCause): void {
-    if (isBroken(cause)) this.#budgetWait?.abort()
+    if (isFailureCause(cause)) this.#budgetWait?.abort()
     this.endGracePeriod()
     this.replaceCause = cause
     this.#saveRecord()
@@ -252,7 +252,7 @@ export class Service implements ManagedService {
    * @returns true if the instance should be replaced
    */
   addMemorySample(use: MemoryUse): boolean {
-    if (isRunaway(this.replaceCause, use)) {
+    if (isFarAboveMemoryLimit(this.replaceCause, use)) {
       this.replaceCause = { ...use, code: 'memory-limit', lastedMs: this.replaceCause.lastedMs }
       this.stop(undefined, 0)
       return false
@@ -337,7 +337,7 @@ export class Service implements ManagedService {
    */
   async waitForDisruptionBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#budgetWait?.abort()
-    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isBroken(this.replaceCause))
+    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isFailureCause(this.replaceCause))
       return
     const budgetWait = new AbortController()
     this.#budgetWait = budgetWait
@@ -355,7 +355,7 @@ export class Service implements ManagedService {
    * Checks whether the running instance holds data that `next` needs, and stores the result in
    * `holdsData`. If the check fails, the instance is assumed to hold data.
    */
-  async updateHoldsData(next: ServiceSpec): Promise<void> {
+  async checkWhetherInstanceHoldsData(next: ServiceSpec): Promise<void> {
     this.holdsData =
       (await this.#runtime
         .mustStopFirst?.(next, successorHasNewConfig(this, next))
@@ -365,7 +365,7 @@ export class Service implements ManagedService {
   /**
    * Reports why a stopped service hasn't been started yet, unless the same reason was already reported.
    */
-  reportWait(reason: ServiceReason): void {
+  reportWaitReason(reason: ServiceReason): void {
     if (this.#core.reason?.code !== reason.code) this.#applyEffects(this.#core.setWaitReason(reason))
   }
 
@@ -540,7 +540,7 @@ export class Service implements ManagedService {
       const problem = await this.#runtime.findReadinessProblem()
       if (probedInstance !== this.#instance) return
       this.#applyEffects(
-        this.#core.probed(problem ?? this.#findProblemAfterProbe(false), this.#nowMs()),
+        this.#core.probed(problem ?? this.#findPortProblemAfterProbe(false), this.#nowMs()),
       )
       return
     }
@@ -553,7 +553,7 @@ export class Service implements ManagedService {
     const { limit } = result
     this.#checkLimit = limit?.code === 'ready-http2' ? { ...limit, pool: this.spec.pool } : limit
     const { problem, advice } = this.#explainer.explain(result, target, instance.pid, this.#nowMs())
-    const finalProblem = problem ?? this.#findProblemAfterProbe(target.port === this.spec.port)
+    const finalProblem = problem ?? this.#findPortProblemAfterProbe(target.port === this.spec.port)
     this.#applyEffects(this.#core.probed(finalProblem, this.#nowMs(), advice))
   }
 
@@ -561,7 +561,7 @@ export class Service implements ManagedService {
    * Verifies that it was this instance that passed the probe, and not another process on its port.
    * Returns the problem, if there is one.
    */
-  #findProblemAfterProbe(hasAnswered: boolean): string | undefined {
+  #findPortProblemAfterProbe(hasAnswered: boolean): string | undefined {
     return this.needsPort
       ? this.#findPortProblem(readListeningSockets('/proc/net'), hasAnswered)
       : undefined

@@ -24,7 +24,7 @@ import {
   type Log,
   type LogFields,
   findLockHolders,
-  readProcess,
+  readProcessStat,
   seededRandom,
   systemClock,
 } from '../../../base/tools/index.ts'
@@ -542,7 +542,7 @@ test.for([
   'a job that exits with status %i %s ends up in the state %s',
   async ([status, when, state]) => {
     const first = await supervise(waitingJob())
-    const shim = readProcess(first.services()[0]?.pid as number)?.parent as number
+    const shim = readProcessStat(first.services()[0]?.pid as number)?.parent as number
     await first.detach()
     const end = () => writeFileSync(join(directory, 'status'), String(status))
     if (when === 'after its record was lost') rmSync(join(stateDir(), 'web.json'))
@@ -557,7 +557,7 @@ test.for([
 
 test('a job whose shim was killed keeps running, and is not repeated just because its exit status is unknown', async () => {
   const supervisor = await supervise(waitingJob())
-  const shim = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
+  const shim = readProcessStat(supervisor.services()[0]?.pid as number)?.parent as number
   expect(shim).not.toBe(process.pid)
   process.kill(shim, 'SIGKILL')
   await gone(shim)
@@ -569,7 +569,7 @@ test('a job whose shim was killed keeps running, and is not repeated just becaus
 test('a shim survives signals meant for its service, without making the service ignore them', async () => {
   const supervisor = await supervise(waitingJob())
   const pid = supervisor.services()[0]?.pid as number
-  const shim = readProcess(pid)?.parent as number
+  const shim = readProcessStat(pid)?.parent as number
   expect(readFileSync(`/proc/${pid}/status`, 'utf8')).toMatch(/^SigIgn:\s\w*0{7}$/m)
   for (const signal of ['SIGHUP', 'SIGINT', 'SIGQUIT', 'SIGUSR1', 'SIGUSR2', 'SIGTERM'])
     process.kill(shim, signal)
@@ -583,7 +583,7 @@ test('a worker whose shim was killed is restarted if it would also be restarted 
     ...waitingJob(),
     restart: { ...restarts(30_000), stop_on: [78] },
   })
-  const shim = readProcess(supervisor.services()[0]?.pid as number)?.parent as number
+  const shim = readProcessStat(supervisor.services()[0]?.pid as number)?.parent as number
   process.kill(shim, 'SIGKILL')
   await gone(shim)
   writeFileSync(join(directory, 'status'), '1')

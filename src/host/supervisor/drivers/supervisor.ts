@@ -8,10 +8,10 @@ import {
   readLogs,
   toServiceName,
 } from '../../logs/index.ts'
-import { findMissingInstances, listRecordedKeys } from '../adoption.ts'
+import { findMissingInstances, listProcessRecordKeys } from '../adoption.ts'
 import type { StopUrgency } from '../grace-period.ts'
 import { mayReplace, ReplaceBackoff } from '../replace-policy.ts'
-import { computeShortLifetimeMs, type ReplaceCause } from '../replacement.ts'
+import { findAgeIfMemoryLimitRecurred, type ReplaceCause } from '../replacement.ts'
 import {
   type ServiceOwner,
   PRE_DEPLOY_SUFFIX,
@@ -28,7 +28,7 @@ import type { CommandRun } from './command-run.ts'
 import { CommandRuns } from './command-runs.ts'
 import { Instances, type OutputLine } from './instances.ts'
 import type { StopOptions, SupervisorDeps } from './options.ts'
-import { startLogCleanup, startPortCheck } from './periodic-tasks.ts'
+import { startLogCleanup, startPortTakeoverCheck } from './periodic-tasks.ts'
 import { readRecordedOwners } from './process/process-runtime.ts'
 import { Reconciler } from './reconciler.ts'
 import { Runtimes, type SupervisorConfig } from './runtimes.ts'
@@ -91,7 +91,7 @@ export class Supervisor implements AsyncDisposable {
     this.adoptedRuns = this.#commands.adoptedRuns
     const listSpecs = () => [...this.specs(), ...this.configuredServices('configuration')]
     this.#cleanup = startLogCleanup(config.stateDir, listSpecs, deps)
-    this.#portCheck = startPortCheck(this.#instances, deps)
+    this.#portCheck = startPortTakeoverCheck(this.#instances, deps)
   }
 
   services(owner?: ServiceOwner): ServiceStatus[] {
@@ -174,7 +174,7 @@ export class Supervisor implements AsyncDisposable {
     if (this.#closing !== undefined) return
     const isFirstCall = !this.#wanted.owners().includes(owner)
     const keys = isFirstCall
-      ? listRecordedKeys(owner, configured, readRecordedOwners(this.#config.stateDir))
+      ? listProcessRecordKeys(owner, configured, readRecordedOwners(this.#config.stateDir))
       : []
     const recorded = keys.filter(key => !key.endsWith(PRE_DEPLOY_SUFFIX) && !key.endsWith(RUN_SUFFIX))
     const running = this.#instances
@@ -354,7 +354,7 @@ export class Supervisor implements AsyncDisposable {
         code: 'memory-limit',
         bytes,
         limitBytes,
-        lastedMs: computeShortLifetimeMs(service.replaced, service.ageMs),
+        lastedMs: findAgeIfMemoryLimitRecurred(service.replaced, service.ageMs),
       })
   }
 
@@ -377,7 +377,7 @@ export class Supervisor implements AsyncDisposable {
   }
 
   /** Like `runPreDeploy`, but starts a run of a scheduled service. It has no time limit. */
-  runScheduled(spec: ServiceSpec): CommandRun | undefined {
+  runScheduledService(spec: ServiceSpec): CommandRun | undefined {
     return this.#startCommand(buildScheduledRunSpec(spec))
   }
 

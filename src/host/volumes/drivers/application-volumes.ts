@@ -204,7 +204,7 @@ export class Volumes {
    */
   async findWriter(name: string): Promise<string | undefined> {
     const [writer] =
-      name === DATA_DIR ? [] : await listWriters(this.docker, this.resolveMountSource(name))
+      name === DATA_DIR ? [] : await listWritingContainers(this.docker, this.resolveMountSource(name))
     return writer?.Name.slice(1)
   }
 
@@ -382,7 +382,7 @@ export function buildDataDirPath(applicationDirectory: string): string {
 /**
  * Lists the running containers that can write to a volume, including those that Muster didn't start.
  */
-export async function listWriters(docker: DockerClient, source: string) {
+export async function listWritingContainers(docker: DockerClient, source: string) {
   const filter = {
     status: ['running', 'paused', 'restarting'],
     ...(!isBindMount(source) && { volume: [source] }),
@@ -397,7 +397,7 @@ export async function listWriters(docker: DockerClient, source: string) {
   )
 }
 
-export function readIdentity(path: string): Identity | undefined {
+export function readDirectoryIdentity(path: string): Identity | undefined {
   const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
   return stats && toIdentity(stats)
 }

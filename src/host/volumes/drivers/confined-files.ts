@@ -150,7 +150,7 @@ export async function findSqliteFiles(
   const output = await runConfined([...BASH, '-c', script], {
     ...SCAN_OPTIONS,
     read: { '/files': directory },
-    input: joinPaths(paths),
+    input: toNulTerminatedList(paths),
     signal: AbortSignal.timeout(SCAN_TIMEOUT_MS),
   })
   return output.split('\0').slice(0, -1)
@@ -160,7 +160,7 @@ export async function findSqliteFiles(
  * Returns the major version of the PostgreSQL data in a directory, or undefined unless the directory
  * contains the data of exactly one server.
  */
-export async function readPostgresMajor(directory: AppDirectory): Promise<number | undefined> {
+export async function readPostgresMajorVersion(directory: AppDirectory): Promise<number | undefined> {
   const script =
     'find /files -maxdepth 3 -name base -prune -o -type f -name PG_VERSION -exec head -c 9 {} +'
   const text = await runConfined(['sh', '-c', script], {
@@ -193,7 +193,7 @@ export function packFiles(
     }
     list | ${PACK} -T -`
   const command = [...BASH, '-c', script, exceptLinksTo === undefined ? '' : `${exceptLinksTo}/*`]
-  const input = joinPaths(paths.map(path => (path === '.' ? path : `./${path}`)))
+  const input = toNulTerminatedList(paths.map(path => (path === '.' ? path : `./${path}`)))
   const failure = 'cannot read the files:'
   return streamOutput(
     io => runConfined(command, { ...io, input, failure, read: { '/files': directory } }),
@@ -286,6 +286,6 @@ function parseEntry(line: string, prefixes: readonly string[]): FileEntry {
   }
 }
 
-function joinPaths(paths: readonly string[]): string {
+function toNulTerminatedList(paths: readonly string[]): string {
   return paths.map(path => `${path}\0`).join('')
 }

@@ -9,10 +9,15 @@ import {
   InspectedImage,
 } from '../../../base/docker/index.ts'
 import { JobQueue } from '../../../base/tools/index.ts'
-import { type DataMount, detectDataMounts, isServerMount, filterWritableMounts } from '../mounts.ts'
+import {
+  type DataMount,
+  detectDataMounts,
+  isDatabaseServerMount,
+  filterWritableMounts,
+} from '../mounts.ts'
 import type { VolumeImage } from '../schema.ts'
 import { hasFiles } from './confined-files.ts'
-import { listWriters, type Volumes } from './application-volumes.ts'
+import { listWritingContainers, type Volumes } from './application-volumes.ts'
 
 /** A service that is about to start. */
 export interface VolumeUser {
@@ -47,7 +52,8 @@ export class VolumeGuard {
     const sources = [...new Set(filterWritableMounts(mounts).map(sourceOf))].sort()
     return this.#withVolumeLocks(sources, async () => {
       for (const { volume } of mounts) await volumes?.open(volume)
-      for (const mount of mounts.filter(isServerMount)) await this.#assertNoServerOn(sourceOf(mount))
+      for (const mount of mounts.filter(isDatabaseServerMount))
+        await this.#assertNoDatabaseServerUses(sourceOf(mount))
       return await start()
     })
   }
@@ -59,7 +65,7 @@ export class VolumeGuard {
    * @throws if the settings name an image that no deploy has tested
    */
   async chooseImage({ mounts, volumes }: VolumeUser, wanted: Image): Promise<string> {
-    for (const { volume } of mounts.filter(isServerMount)) {
+    for (const { volume } of mounts.filter(isDatabaseServerMount)) {
       const { record, directory } = (await volumes?.inspect(volume)) ?? {}
       const tried = record?.images.find(({ isServer }) => isServer)
       if (tried === undefined || tried.id === wanted.id || (directory && !(await hasFiles(directory))))
@@ -83,7 +89,7 @@ export class VolumeGuard {
     credentials: Record<string, string>,
   ): Promise<void> {
     for (const mount of filterWritableMounts(mounts)) {
-      const isServer = isServerMount(mount)
+      const isServer = isDatabaseServerMount(mount)
       const { directory } = (isServer && (await volumes?.inspect(mount.volume))) || {}
       const hasData = directory !== undefined && (await hasFiles(directory))
       await volumes?.updateRecord(mount.volume, ({ images, hadData }) => {
@@ -109,9 +115,9 @@ export class VolumeGuard {
    * prevent a second server, because they don't work across containers. Asking Docker also finds
    * containers that a killed agent left behind.
    */
-  async #assertNoServerOn(source: string): Promise<void> {
-    for (const writer of await listWriters(this.#docker, source))
-      if (runsServerAt(writer.Config, writer.target))
+  async #assertNoDatabaseServerUses(source: string): Promise<void> {
+    for (const writer of await listWritingContainers(this.#docker, source))
+      if (runsDatabaseServerAt(writer.Config, writer.target))
         throw new Error(
           `the container ${writer.Name.slice(1)} runs a database server on ${source}, and a second one would destroy the data. Stop that container, or use another volume`,
         )
@@ -122,11 +128,11 @@ export class VolumeGuard {
  * Returns true if a container runs a database server that stores its files at `target`. The container
  * doesn't have to be managed by Muster.
  */
-export function runsServerAt(config: InspectedContainer['Config'], target: string): boolean {
+export function runsDatabaseServerAt(config: InspectedContainer['Config'], target: string): boolean {
   const env = Object.fromEntries((config.Env ?? []).map(pair => pair.split('=')))
   const command = config.Cmd ?? config.Entrypoint ?? []
   const settings = { image: config.Image, command, env, volumes: [`any:${target}`] }
-  return detectDataMounts(settings).some(isServerMount)
+  return detectDataMounts(settings).some(isDatabaseServerMount)
 }
 
 /** Returns the ID of an image, or undefined if Docker doesn't have the image. */

@@ -52,7 +52,7 @@ const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
  *   every byte is preserved
  * @throws ProgramError
  */
-export async function copySpecialFiles(
+export async function copySqliteAndSparseFiles(
   volume: AppDirectory,
   copies: AppDirectory,
   signal: AbortSignal,
@@ -65,7 +65,7 @@ export async function copySpecialFiles(
   const output = streamOutput(
     ({ output, signal: stopped }) =>
       streamInput(
-        listSpecialFileCandidates(volume, stopped),
+        listSqliteAndSparseCandidates(volume, stopped),
         io => runConfined(command, { ...options, ...io, output }),
         stopped,
       ),
@@ -87,7 +87,7 @@ export async function* packLiveFiles(
   copies: AppDirectory,
   signal: AbortSignal,
 ): AsyncGenerator<Buffer> {
-  const replaced = await copySpecialFiles(volume, copies, signal)
+  const replaced = await copySqliteAndSparseFiles(volume, copies, signal)
   const input = () => Readable.from([Buffer.from(replaced.map(path => `${path}\0`).join(''), 'latin1')])
   const options = {
     read: { '/files': volume },
@@ -103,7 +103,10 @@ export async function* packLiveFiles(
  * @throws if `work` takes longer, because the container has then resumed and a copy of its files may be
  *   inconsistent
  */
-export async function whilePaused({ socket, id }: Container, work: () => Promise<void>): Promise<void> {
+export async function withContainerPaused(
+  { socket, id }: Container,
+  work: () => Promise<void>,
+): Promise<void> {
   const input = new PassThrough()
   const paused = deferred<void>()
   const resumed = run(['sh', '-c', PAUSE, `unix://${socket}`, id], {
@@ -120,7 +123,7 @@ export async function whilePaused({ socket, id }: Container, work: () => Promise
   }
 }
 
-async function* listSpecialFileCandidates(
+async function* listSqliteAndSparseCandidates(
   volume: AppDirectory,
   signal: AbortSignal,
 ): AsyncGenerator<Buffer> {

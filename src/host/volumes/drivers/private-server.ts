@@ -123,7 +123,7 @@ export async function* dumpWithPrivateServer(
  * network on them. If `files` includes a dump, verifies it by loading it into such a server.
  * @throws an error that explains the failure, including the server's last log lines if it didn't start
  */
-export async function verifyServer(
+export async function verifyDatabaseFiles(
   volumes: Volumes,
   server: PrivateServer,
   files: readonly ServerFiles[],
@@ -134,7 +134,7 @@ export async function verifyServer(
   const directories = files.flatMap(({ directory }) => directory ?? [])
   const areFilled = await Promise.all(directories.map(hasFiles))
   if (directories.length === files.length && !areFilled.includes(true)) return
-  const markersBefore = await countServerMarkers(directories)
+  const markersBefore = await countDatabaseMarkerFiles(directories)
   await using container = await startServer(volumes, server, files, signal)
   await container.stop()
   const { Mounts } = await inspectContainer(volumes.docker, container.id)
@@ -145,8 +145,8 @@ export async function verifyServer(
     Changes,
   )
   const markers =
-    (await countServerMarkers(directories)) +
-    (await countServerMarkers(anonymous.map(({ Source }) => new AppDirectory(Source)))) +
+    (await countDatabaseMarkerFiles(directories)) +
+    (await countDatabaseMarkerFiles(anonymous.map(({ Source }) => new AppDirectory(Source)))) +
     (changes ?? []).filter(({ Path }) => SERVER_MARKER.test(Path)).length
   if (markers > markersBefore)
     throw new Error(
@@ -326,7 +326,7 @@ function buildContainerOptions(volumes: Volumes, server: PrivateServer, files: r
   }
 }
 
-async function countServerMarkers(directories: readonly AppDirectory[]): Promise<number> {
+async function countDatabaseMarkerFiles(directories: readonly AppDirectory[]): Promise<number> {
   let count = 0
   for (const directory of directories)
     for await (const { path } of listFiles({ '': directory })) if (SERVER_MARKER.test(path)) count++

@@ -17,10 +17,15 @@ import { DATA_DIR, isBindMount } from '../mounts.ts'
 import type { DirectorySnapshot, PendingCommit, Reason, VolumeImage, VolumeRecord } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
 import { hasFiles } from './confined-files.ts'
-import { type PrivateServer, type ServerFiles, verifyServer } from './private-server.ts'
+import { type PrivateServer, type ServerFiles, verifyDatabaseFiles } from './private-server.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { writeSnapshotMetadata, makeDirectory } from './snapshots.ts'
-import { isSameDirectory, readIdentity, type Volumes, withRecord } from './application-volumes.ts'
+import {
+  isSameDirectory,
+  readDirectoryIdentity,
+  type Volumes,
+  withRecord,
+} from './application-volumes.ts'
 
 /** Where a `Source` writes a volume's new contents. The source fills either `files` or `dump`. */
 export interface StagingPaths {
@@ -104,7 +109,7 @@ export class Replacement {
   async verify(server: PrivateServer, volumes: readonly string[], signal: AbortSignal): Promise<void> {
     const files: ServerFiles[] = []
     for (const volume of volumes) {
-      const path = this.findStaged(volume)
+      const path = this.findDirectoryToReplace(volume)
       if (path === undefined) {
         const { directory } = await this.#volumes.open(volume)
         await this.#volumes.assertNoWriter(volume)
@@ -115,7 +120,7 @@ export class Replacement {
       if (existsSync(dump)) await prepareForDatabaseInit(directory, server.user, path)
       files.push({ volume, directory, isLive: false, ...(existsSync(dump) && { dump }) })
     }
-    await verifyServer(this.#volumes, server, files, signal)
+    await verifyDatabaseFiles(this.#volumes, server, files, signal)
   }
 
   /**
@@ -171,7 +176,7 @@ export class Replacement {
    * @throws if this process didn't stage the volume. A process that takes over from a killed one could
    *   otherwise mistake the old contents for the new ones.
    */
-  findStaged(volume: string): string | undefined {
+  findDirectoryToReplace(volume: string): string | undefined {
     if (!this.#staged.has(volume))
       throw new Error(
         `the new contents of ${volume} are gone, because the connection was lost before they were committed`,
@@ -188,7 +193,7 @@ export class Replacement {
     const sequence = await this.#volumes.allocateSequenceNumber(volume)
     const { record } = await this.#volumes.inspect(volume)
     assert(record !== undefined, 'a volume is recorded before it is committed')
-    const path = this.findStaged(volume)
+    const path = this.findDirectoryToReplace(volume)
     if (path === undefined) return { next: { ...record, images: [...images] } }
     if ((await this.#resolveReplaceablePath(volume)) !== path)
       throw new Error(
@@ -208,7 +213,7 @@ export class Replacement {
       image,
     })
     await run(['sync', '-f', path + STAGING_SUFFIX])
-    const identity = readIdentity(revealPath(files))
+    const identity = readDirectoryIdentity(revealPath(files))
     assert(identity !== undefined, 'staged files exist')
     const hadData = images.some(({ isServer }) => isServer) && (await hasFiles(files))
     return { path, next: { name: volume, identity, hadData, images: [...images], sequence } }
@@ -281,7 +286,7 @@ async function swapIn(path: string): Promise<void> {
 async function swapBack(path: string, next: VolumeRecord): Promise<void> {
   const { live, staged, replaced } = buildSwapDirectories(path)
   if (!existsSync(revealPath(replaced))) return
-  if (isSameDirectory(next.identity, readIdentity(path)))
+  if (isSameDirectory(next.identity, readDirectoryIdentity(path)))
     await renameOrDelete({ rename: live, to: staged })
   await renameOrDelete({ rename: replaced, to: live })
 }

@@ -18,7 +18,7 @@ import { dirname } from 'node:path'
 import {
   groupBy,
   hasCode,
-  readProcess,
+  readProcessStat,
   run,
   syncDirectory,
   writeFileAtomic,
@@ -154,7 +154,7 @@ export class DirectorySnapshots {
     const parent = `${this.#root}/temporary`
     mkdirSync(parent, { recursive: true, mode: 0o700 })
     for (const name of listDirectory(parent))
-      if (readProcess(Number.parseInt(name, 10)) === undefined)
+      if (readProcessStat(Number.parseInt(name, 10)) === undefined)
         await renameOrDelete({ delete: new AppDirectory(`${parent}/${name}`) }).catch(() => undefined)
     const directory = makeDirectory(`${parent}/${process.pid}.${randomBytes(6).toString('hex')}`)
     return { directory, [Symbol.asyncDispose]: () => renameOrDelete({ delete: directory }) }

@@ -3,10 +3,10 @@ import { effect } from '@preact/signals'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
-import { toDisplayText, moveSourcesToEnd } from '../formatting.ts'
+import { toDisplayText, moveAttributionsToEnd } from '../formatting.ts'
 
 /**
- * The JSON keys whose strings skip `moveSourcesToEnd`, which would append a suffix such as
+ * The JSON keys whose strings skip `moveAttributionsToEnd`, which would append a suffix such as
  * `(says web-1)`. The first three belong to an alert, which shows that suffix once for the whole alert.
  * `line` is a log line, which never quotes an agent.
  */
@@ -82,7 +82,7 @@ export async function callApi<E extends EndpointFor<'viewer' | 'link'>>(
 export function parseAgentJson<T>(json: string): T {
   return JSON.parse(json, (key, value) => {
     if (typeof value !== 'string') return value
-    return toDisplayText(KEPT_AS_SENT.includes(key) ? value : moveSourcesToEnd(value))
+    return toDisplayText(KEPT_AS_SENT.includes(key) ? value : moveAttributionsToEnd(value))
   }) as T
 }
 
@@ -115,17 +115,17 @@ export const repeatWhileVisible: typeof runPeriodically = (pauseMs, step) =>
  * Chooses where a login key is stored. An operator's key is deleted when the tab closes. A viewer's key
  * is kept, so that a wall display stays logged in.
  */
-function chooseStorage(role: Login['role'] | undefined): Storage {
+function chooseLoginStorage(role: Login['role'] | undefined): Storage {
   return role === 'viewer' ? localStorage : sessionStorage
 }
 
 function storeLogin(fresh: Login): void {
   sessionStorage.removeItem(LOGIN_STORAGE_KEY)
-  chooseStorage(fresh.role).setItem(LOGIN_STORAGE_KEY, JSON.stringify(fresh))
+  chooseLoginStorage(fresh.role).setItem(LOGIN_STORAGE_KEY, JSON.stringify(fresh))
 }
 
 function forgetKey(): void {
-  const storage = chooseStorage(login.peek()?.role)
+  const storage = chooseLoginStorage(login.peek()?.role)
   // Only remove the key that was rejected, because another tab may have stored a newer one.
   if (storage.getItem(LOGIN_STORAGE_KEY) === JSON.stringify(login.peek()))
     storage.removeItem(LOGIN_STORAGE_KEY)

@@ -6,7 +6,7 @@ import { computed, signal } from '@preact/signals'
 import type { MetricPoint } from '../../../cluster/api/index.ts'
 import { charts, details, MINUTE_MS, past, place, range } from '../state.ts'
 import { summary } from '../summary.ts'
-import { formatClockTime, DAY_MS, formatMoment } from '../formatting.ts'
+import { formatClockTime, DAY_MS, formatTimeWithOptionalDay } from '../formatting.ts'
 
 export type ChartLine = 'requests' | 'clientErrors' | 'failed' | 'waiting' | 'medianMs' | 'p95Ms'
 
@@ -49,7 +49,7 @@ export const pointed = computed(() => {
   const series = charts.value.response?.series
   if (atMs === undefined || series === undefined) return undefined
   const point = series.points.find(point => point.atMs <= atMs && atMs < point.atMs + series.stepMs)
-  return { point, time: formatMoment(point?.atMs ?? atMs, shouldShowDates()) }
+  return { point, time: formatTimeWithOptionalDay(point?.atMs ?? atMs, shouldShowDates()) }
 })
 
 /**
@@ -99,7 +99,7 @@ export function Chart({ title, lines, format, tone }: Props) {
   // identical.
   const label = (atMs: number) =>
     shouldShowDates()
-      ? formatMoment(atMs, true)
+      ? formatTimeWithOptionalDay(atMs, true)
       : formatClockTime(atMs).slice(0, untilMs - fromMs < 5 * MINUTE_MS ? 8 : 5)
   return (
     <div class="chart">

@@ -11,9 +11,9 @@ import {
 import { alertHeadline, buildSummary } from '../../../cluster/api/summary.ts'
 import { linkTo } from '../drivers/url-fragment.ts'
 import { type Entry, matchingEntries, openEntry } from '../entries.ts'
-import { formatInRotationCount, isFailing } from '../pools.ts'
+import { formatInRotationCount, isServerFailing } from '../pools.ts'
 import { past, sample, search, shownMs } from '../state.ts'
-import { formatDurationParts, moveSourcesToEnd } from '../formatting.ts'
+import { formatDurationParts, moveAttributionsToEnd } from '../formatting.ts'
 import { Mark, chooseServerShape } from './mark.tsx'
 import { Time } from './pool.tsx'
 
@@ -112,7 +112,7 @@ function Row({ entry }: { entry: Entry }) {
       {mainAlert && (
         <tr class="remark">
           <td colSpan={7} class={tone}>
-            <p>{moveSourcesToEnd(alertHeadline(mainAlert))}</p>
+            <p>{moveAttributionsToEnd(alertHeadline(mainAlert))}</p>
           </td>
         </tr>
       )}
@@ -193,7 +193,7 @@ function Source({ entry: { application, pools } }: { entry: Entry }) {
 function Replicas({ pools }: Pick<Entry, 'pools'>) {
   const unusualFirst = pools
     .flatMap(pool => pool.servers)
-    .map(server => (isFailing(server.id) ? { ...server, needsLook: true } : server))
+    .map(server => (isServerFailing(server.id) ? { ...server, needsLook: true } : server))
     .sort((a, b) => Number(chooseServerShape(a) === 'ready') - Number(chooseServerShape(b) === 'ready'))
   return (
     <>

@@ -6,7 +6,7 @@ import { failures, past, report, shownMinuteMs, shownMs } from '../state.ts'
 import { badClass } from '../summary.ts'
 import {
   DAY_MS,
-  formatMoment,
+  formatTimeWithOptionalDay,
   RANGE_NAMES,
   withFinalPeriod,
   formatDurationParts,
@@ -120,7 +120,10 @@ function FailedRequestsTable({ response }: { response: FailureList }) {
               <td class="n">{kind.count.toLocaleString('en')}</td>
               <td class="n">
                 <small>
-                  {formatMoment(kind.lastMs, shownMinuteMs.value - kind.lastMs > DAY_MS / 2)}
+                  {formatTimeWithOptionalDay(
+                    kind.lastMs,
+                    shownMinuteMs.value - kind.lastMs > DAY_MS / 2,
+                  )}
                 </small>
               </td>
             </tr>

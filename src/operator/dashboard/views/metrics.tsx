@@ -46,7 +46,7 @@ export function Metrics() {
           {clientErrorsText()}
         </Metric>
         <Metric title="Failed" lines={['failed']} value={shown?.failed} parts={rate} isBad>
-          {failedText()}
+          {failedRequestsText()}
         </Metric>
         <Metric
           title={meanMs === undefined ? 'Response time, median' : 'Response time, mean'}
@@ -65,7 +65,7 @@ export function Metrics() {
           parts={count}
           isBad
         >
-          {waitingText()}
+          {waitingRequestsText()}
         </Metric>
       </div>
     </section>
@@ -180,12 +180,12 @@ function clientErrorsText(): string {
   )
 }
 
-function failedText(): string {
+function failedRequestsText(): string {
   const failed = failedInRange.value
   return appendMeasuredPeriod(failed > 0 ? failed.toLocaleString('en') : 'none')
 }
 
-function waitingText(): string {
+function waitingRequestsText(): string {
   const { points = [] } = charts.value.response?.series ?? {}
   const most = Math.max(0, ...points.map(({ waiting }) => waiting))
   return appendMeasuredPeriod(most > 0 ? `up to ${formatAmount(most)}` : 'none')

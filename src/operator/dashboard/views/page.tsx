@@ -58,7 +58,7 @@ function Body({ report }: { report: HealthReport }) {
       </p>
     )
   const [main, side] = view
-    ? renderHostsColumns(report)
+    ? renderHostsViewColumns(report)
     : entry
       ? renderEntryColumns(report, entry)
       : renderFrontPageColumns(report)
@@ -122,7 +122,7 @@ function renderEntryColumns(report: HealthReport, { application }: Entry) {
   ]
 }
 
-function renderHostsColumns(report: HealthReport) {
+function renderHostsViewColumns(report: HealthReport) {
   return [
     <>
       <Hosts />

@@ -13,7 +13,7 @@ import {
   listMatchingServers,
   hasManyPools,
   formatInRotationCount,
-  isFailing,
+  isServerFailing,
   serverDisplayName,
   openPool,
 } from '../pools.ts'
@@ -33,7 +33,7 @@ export function Pool({ pool }: { pool: ReportPool }) {
   const scale = report.value?.scale?.filter(report => report.pool === pool.name) ?? []
   const found = listMatchingServers(pool)
   const rowsMax = openPool.value ? ROWS_MAX.pool : ROWS_MAX.overview
-  const rows = found.length > rowsMax ? listUnusualServers(found).slice(0, rowsMax) : found
+  const rows = found.length > rowsMax ? listTroubledOrUnreadyServers(found).slice(0, rowsMax) : found
   const dots = found.filter(server => !rows.includes(server))
   const isNew =
     pool.servers.length + scale.length === 0 && !openEntry.value?.application && !hasManyPools.value
@@ -60,9 +60,9 @@ export function Pool({ pool }: { pool: ReportPool }) {
 }
 
 /** Returns the servers that need attention, followed by the other servers that are out of rotation. */
-function listUnusualServers(servers: readonly ReportServer[]): ReportServer[] {
+function listTroubledOrUnreadyServers(servers: readonly ReportServer[]): ReportServer[] {
   return [
-    ...servers.filter(({ id, needsLook }) => needsLook || isFailing(id)),
+    ...servers.filter(({ id, needsLook }) => needsLook || isServerFailing(id)),
     ...servers.filter(({ needsLook, state }) => !needsLook && state !== 'ready'),
   ]
 }
@@ -128,12 +128,12 @@ function Row({ server }: { server: ReportServer }) {
   return (
     <button
       type="button"
-      class={`server ${isFailing(id) ? badClass.value : needsLook ? 'look' : ''}`}
+      class={`server ${isServerFailing(id) ? badClass.value : needsLook ? 'look' : ''}`}
       data-id={id}
       aria-expanded={openId.value === id}
       onClick={() => openCard(id)}
     >
-      <Mark shape={isFailing(id) ? 'look' : chooseServerShape(server)} />
+      <Mark shape={isServerFailing(id) ? 'look' : chooseServerShape(server)} />
       <b>{serverDisplayName(server)}</b>
       {facts.some(Boolean) && <small class="facts">{facts.filter(Boolean).join(' · ')}</small>}
       <small class="note">{note || (state === 'ready' ? '' : state)}</small>
@@ -164,7 +164,7 @@ function ServerDots({ servers }: { servers: readonly ReportServer[] }) {
             aria-expanded={openId.value === server.id}
             onClick={() => openCard(server.id)}
           >
-            <Mark shape={isFailing(server.id) ? 'look' : chooseServerShape(server)} />
+            <Mark shape={isServerFailing(server.id) ? 'look' : chooseServerShape(server)} />
           </button>
         ))}
       </div>

@@ -9,12 +9,12 @@ import {
   isFault,
   parseHostPort,
   say,
-  stepText,
+  nextStepText,
   renderAlertTexts,
   type Topic,
   UNWRITABLE_DISK,
   NORMAL_START_MS,
-  resolveByFields,
+  evaluateForFields,
 } from '../../../base/tools/index.ts'
 import { getApplicationPrefix, listAnnouncedPools } from '../../../cluster/tags/index.ts'
 import type { SharedAlert } from '../responses.ts'
@@ -43,7 +43,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   const subject = type.subject?.(fields) ?? facts.node
   const about: Case | undefined =
     'facts' in condition && topic !== 'pool' && topic !== 'replicas' ? condition : undefined
-  const severity = resolveByFields(type.severity, fields)
+  const severity = evaluateForFields(type.severity, fields)
   const pools = listAffectedPools(condition, topic, subject)
   // A disk problem affects every application on the host, because they share the disk.
   const servicesSharingDisk = [UNWRITABLE_DISK.code, 'disk-low'].includes(code)
@@ -74,7 +74,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
       pools,
       applications: facts.cluster.applications.filter(name => applicationNames.includes(name)),
     },
-    summary: resolveByFields(type.summary, fields),
+    summary: evaluateForFields(type.summary, fields),
     ...renderAlertTexts(type, fields),
     errorLine: code === 'crashed' || code === 'exited' ? about?.service?.errorLine : undefined,
     forMs,
@@ -134,7 +134,7 @@ export function toSharedAlert(alert: ActiveAlert, nowMs: number, isRestricted = 
   return {
     ...rest,
     ...(isRestricted ? { description: alert.summary } : { errorLine }),
-    next: stepText(next),
+    next: nextStepText(next),
     forMs: alert.forMs,
     agoMs: sinceMs === undefined ? undefined : Math.max(0, Math.round(nowMs - sinceMs)),
   }
@@ -158,7 +158,7 @@ export function fromSharedAlert({ agoMs, next, ...alert }: SharedAlert, nowMs: n
  * Restricts the alerts from a member that is not a trusted load balancer. Such alerts are warnings at
  * most, and they can't inhibit other alerts.
  */
-export function limitToWarnings(alerts: readonly ActiveAlert[]): ActiveAlert[] {
+export function restrictUntrustedAlerts(alerts: readonly ActiveAlert[]): ActiveAlert[] {
   return alerts
     .filter(isSharedWithOtherHosts)
     .sort(bySeverity)

@@ -11,7 +11,7 @@ import { evaluateContainerRule } from './rules/containers.ts'
 import {
   evaluateAgentRule,
   evaluateMemberFailureRule,
-  evaluateRouteRule,
+  evaluateNoRouteRule,
   evaluateTagsRule,
 } from './rules/members.ts'
 import { isHaproxyDown, evaluateNodeRule } from './rules/node.ts'
@@ -74,7 +74,7 @@ export function findAlertsForSearchTerm(facts: Facts): {
 } {
   const { searchTerm, isAboutService, node } = facts
   const cases = makeCases(facts).toSorted((a, b) => Number(isServing(a)) - Number(isServing(b)))
-  const { replicas, pools } = findSearchedReplicasAndPools(facts)
+  const { replicas, pools } = findMatchingReplicasAndPools(facts)
   const services = facts.services.filter(service => service.node === node)
   const names = [searchTerm, ...[...cases, ...facts.members, ...services].map(({ name }) => name)]
   const raised = listRaisedAlerts(facts)
@@ -120,7 +120,7 @@ export function findAlertsForSearchTerm(facts: Facts): {
  * Finds the replicas and pools that the search term refers to. Finds none if the term names a service
  * on this host, because that service takes precedence.
  */
-export function findSearchedReplicasAndPools(facts: Facts): {
+export function findMatchingReplicasAndPools(facts: Facts): {
   replicas: Replicas | undefined
   pools: PoolCase[]
 } {
@@ -164,7 +164,7 @@ export const caseAlerts = memoize((about: Case): readonly ActiveAlert[] => {
         member && evaluateTagsRule(member),
         hasPart(about, 'server') ? evaluateServerRule(about) : undefined,
         member && evaluateAgentRule(member),
-        ...(member ? evaluateRouteRule(member) : []),
+        ...(member ? evaluateNoRouteRule(member) : []),
       ]
   const alerts = makeAlerts(
     facts,

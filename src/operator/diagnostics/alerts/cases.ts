@@ -234,7 +234,7 @@ export function findLastProofOfExistence({ records }: Facts): HistoryRecord | un
 /**
  * Returns true if the service has been in its current state for less time than a start usually takes.
  */
-export function isWithinStartTime({ service }: Case): boolean {
+export function isWithinNormalStartDuration({ service }: Case): boolean {
   return (service?.stateAgeMs ?? 0) < NORMAL_START_MS
 }
 

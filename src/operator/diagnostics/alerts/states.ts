@@ -14,7 +14,7 @@ import {
   caseAlerts,
   buildPoolCases,
   findAlertsForSearchTerm,
-  findSearchedReplicasAndPools,
+  findMatchingReplicasAndPools,
 } from './alerts.ts'
 import { type Case, type CaseWith, hasPart, findLastRemoval, makeCases, poolText } from './cases.ts'
 import type { Facts } from './facts.ts'
@@ -43,7 +43,7 @@ export interface WhyResult {
 /** Builds the result of `muster why`. All lists are empty if nothing matches the search term. */
 export function buildWhyResult(facts: Facts): WhyResult {
   if (!isAboutNode(facts))
-    return { ...findAlertsForSearchTerm(facts), states: describeSearchedStates(facts) }
+    return { ...findAlertsForSearchTerm(facts), states: describeStatesForSearchTerm(facts) }
   const alerts = findAlerts(facts)
   return { alerts, states: alerts.some(isFault) ? [] : [describeNodeState(facts)], related: [] }
 }
@@ -54,8 +54,8 @@ function isAboutNode({ searchTerm, node, balancer, services, servers }: Facts): 
   return searchTerm === node && services.every(({ name }) => name === 'haproxy') && servers.length === 0
 }
 
-function describeSearchedStates(facts: Facts): string[] {
-  const { replicas, pools } = findSearchedReplicasAndPools(facts)
+function describeStatesForSearchTerm(facts: Facts): string[] {
+  const { replicas, pools } = findMatchingReplicasAndPools(facts)
   const cases = makeCases(facts)
   const addresses = findMatchingVirtualIps(facts)
   // Routes in `NO_SITE_POOL` have no container that serves them. Don't describe them if that is because

@@ -70,7 +70,7 @@ export function reasonFields<R extends CodedMessage>(
  * Wraps a logger so that any field that holds a message with a known code is logged as that message's
  * sentence.
  */
-export function logWithSentences(log: Log): Log {
+export function createSentenceLog(log: Log): Log {
   const convert = (fields: LogFields) =>
     Object.fromEntries(
       Object.entries(fields).map(([key, value]) => [
@@ -83,7 +83,7 @@ export function logWithSentences(log: Log): Log {
     warn: (fields, sentence) => log.warn(convert(fields), sentence),
     info: (fields, sentence) => log.info(convert(fields), sentence),
     debug: (fields, sentence) => log.debug(convert(fields), sentence),
-    child: fields => logWithSentences(log.child(fields)),
+    child: fields => createSentenceLog(log.child(fields)),
   }
 }
 

@@ -39,7 +39,7 @@ export class AgentDowntime {
     const before = eventLog.lastIndex + 1 // Any later records were written by this agent.
     const [last] = (await eventLog.read({ kinds: ['alert'], before, limit: 1 })).records
     const sinceMs = Math.max(await heartbeat.read(), last?.at ?? 0)
-    if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#recordGap(sinceMs)
+    if (sinceMs > 0 && sinceMs < clock.wallMs()) this.#recordDowntime(sinceMs)
     this.#beatAtMs = clock.nowMs()
     void heartbeat.beat(clock.wallMs())
     return sinceMs > 0 ? Math.max(0, clock.wallMs() - sinceMs) : 0
@@ -53,12 +53,12 @@ export class AgentDowntime {
     const { clock, heartbeat } = this.#deps
     const pauseMs = clock.nowMs() - (this.#beatAtMs ?? clock.nowMs())
     if (pauseMs < 900) return
-    if (pauseMs > PAUSE_MS_MAX) this.#recordGap(Math.round(clock.wallMs() - pauseMs))
+    if (pauseMs > PAUSE_MS_MAX) this.#recordDowntime(Math.round(clock.wallMs() - pauseMs))
     this.#beatAtMs = clock.nowMs()
     void heartbeat.beat(clock.wallMs())
   }
 
-  #recordGap(sinceMs: number): void {
+  #recordDowntime(sinceMs: number): void {
     const { eventLog, node } = this.#deps
     eventLog.append({ kind: 'agent', event: 'absent', node, sinceMs })
   }

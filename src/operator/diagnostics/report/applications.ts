@@ -75,7 +75,7 @@ export class ApplicationList {
 
   /** Lists the applications, or returns undefined if there are none. */
   list(): ReportApplication[] | undefined {
-    const all = this.#deps.reports().flatMap(own => this.#buildReportApplication(own) ?? [])
+    const all = this.#deps.reports().flatMap(own => this.#describeForDashboard(own) ?? [])
     return all.length === 0 ? undefined : all
   }
 
@@ -102,7 +102,7 @@ export class ApplicationList {
    */
   async fetchStatus(name: string, { report, traffic }: ReportMoment): Promise<ApplicationStatus> {
     const applicationReport = this.#deps.reports().find(other => other.name === name)
-    const application = applicationReport && this.#buildReportApplication(applicationReport)
+    const application = applicationReport && this.#describeForDashboard(applicationReport)
     if (applicationReport === undefined || application === undefined)
       throw new NotFoundError(`${report.node} has no such application`)
     if (applicationReport.isFenced)
@@ -189,7 +189,7 @@ export class ApplicationList {
    * Describes an application for the report. Returns undefined if the application was removed or never
    * deployed.
    */
-  #buildReportApplication(applicationReport: ApplicationReport): ReportApplication | undefined {
+  #describeForDashboard(applicationReport: ApplicationReport): ReportApplication | undefined {
     const [complete] = applicationReport.complete
     const [last] = this.#listDeploys(applicationReport)
     const newer = last?.number === complete?.number ? undefined : last

@@ -41,7 +41,7 @@ export class Builds {
   listAsDeploys(application: string): ReportDeploy[] {
     return this.#expireAndListRunning()
       .filter(build => build.application === application)
-      .map(build => ({ ...toOffer(build), outcome: 'running', buildLines: build.lines }))
+      .map(build => ({ ...toDeployDetails(build), outcome: 'running', buildLines: build.lines }))
   }
 
   jobs(): ReportJob[] {
@@ -65,7 +65,7 @@ export class Builds {
 
   #recordUnsuccessfulBuild(build: Build, outcome: 'failed' | 'unknown'): void {
     const { application, user: actor, reason, lines: buildLines } = build
-    const offer = toOffer(build)
+    const offer = toDeployDetails(build)
     const deploy = { application, number: offer.number, outcome, reason, offer, buildLines }
     this.#deps.eventLog.append({
       kind: 'command',
@@ -81,6 +81,6 @@ export class Builds {
  * Describes a build as if it were a deploy, so that it can appear in the list of deploys. `release` is
  * empty because no release exists yet. Like a deploy's number, `number` is the start time in seconds.
  */
-function toOffer({ commit, subject, user, atMs }: Build) {
+function toDeployDetails({ commit, subject, user, atMs }: Build) {
   return { number: Math.floor(atMs / 1_000), release: '', commit, subject, user, atMs }
 }

@@ -152,7 +152,7 @@ function toCommandChange(record: RecordOf<'command'>): Omit<Change, 'atMs'> | un
       isFault: true,
     }
   }
-  if (record.settings !== undefined) return { ...settingsText(record), who, isFault: false }
+  if (record.settings !== undefined) return { ...describeChangedSettings(record), who, isFault: false }
   const outcome = how === 'done' || how === '-' ? '' : how
   return {
     what,
@@ -180,7 +180,10 @@ function toAlertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'a
  * Describes which settings a command changed. The receipt's ID is left out so that repeated runs of
  * `muster apply` can be merged into one row.
  */
-function settingsText({ command, settings = [] }: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
+function describeChangedSettings({
+  command,
+  settings = [],
+}: RecordOf<'command'>): Pick<Change, 'what' | 'why'> {
   if (settings.length === 0)
     return { what: command, why: command === 'apply' ? 'no settings changed' : '' }
   if (settings.length === 1) return { what: `${settings[0]} changed`, why: '' }

@@ -11,7 +11,7 @@ import {
   ALL_POOLS,
   type AllCounts,
   type CountsExchange,
-  emptyTally,
+  emptyRequestTotals,
   type MetricQuery,
   RECENT_MS,
   sumAcrossBalancers,
@@ -25,7 +25,7 @@ import {
   toRequestCounts,
   computeResponseTimes,
 } from '../traffic/cluster-metrics.ts'
-import { absenceText } from '../../../balancer/metrics/sentences.ts'
+import { missingTrafficText } from '../../../balancer/metrics/sentences.ts'
 
 /** Converts the traffic counts of all load balancers into the formats that the API returns. */
 export class ClusterTraffic {
@@ -47,7 +47,7 @@ export class ClusterTraffic {
    * throws.
    */
   fetchLatestCounts(withServers = true): Promise<void> {
-    return this.#counts.refreshFromOthers(withServers)
+    return this.#counts.refreshFromOtherBalancers(withServers)
   }
 
   /**
@@ -55,7 +55,7 @@ export class ClusterTraffic {
    */
   currentSample(withServers = true): TrafficSample {
     const all = this.#counts.latestFromAll(withServers)
-    const { [ALL_POOLS]: total = toTrafficMetrics(emptyTally()), ...pools } = sumBalancerCounts(
+    const { [ALL_POOLS]: total = toTrafficMetrics(emptyRequestTotals()), ...pools } = sumBalancerCounts(
       all,
       'second',
       toTrafficMetrics,
@@ -97,7 +97,7 @@ type Part = 'second' | 'servers' | 'whole'
 
 function sumRecentCounts(all: AllCounts): RecentCounts {
   const countsOf = (tally: RequestTotals) => toRequestCounts(tally, RECENT_MS)
-  const { [ALL_POOLS]: total = countsOf(emptyTally()), ...pools } = sumBalancerCounts(
+  const { [ALL_POOLS]: total = countsOf(emptyRequestTotals()), ...pools } = sumBalancerCounts(
     all,
     'whole',
     countsOf,
@@ -121,7 +121,7 @@ function sumBalancerCounts<T>(
 function listMissingBalancers(all: AllCounts, part: Part): TrafficSample['missing'] {
   const missing = [...all].flatMap(([name, counts]) => {
     const absence = typeof counts === 'string' ? counts : counts[part] ? undefined : 'unmeasured'
-    return absence === undefined || absence === 'left' ? [] : { name, why: absenceText(absence) }
+    return absence === undefined || absence === 'left' ? [] : { name, why: missingTrafficText(absence) }
   })
   return missing.length === 0 ? undefined : missing
 }

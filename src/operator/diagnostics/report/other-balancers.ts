@@ -13,7 +13,12 @@ import { bySeverity, type Clock, say } from '../../../base/tools/index.ts'
 import { listAliveBalancers, isBalancer, listOtherBalancers } from '../../../cluster/tags/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
-import { fromSharedAlert, limitToWarnings, toPublicAlert, toSharedAlert } from '../alerts/alert.ts'
+import {
+  fromSharedAlert,
+  restrictUntrustedAlerts,
+  toPublicAlert,
+  toSharedAlert,
+} from '../alerts/alert.ts'
 import type { BalancerView } from '../responses.ts'
 import { canCacheResponse } from '../why/other-agents.ts'
 import type { LastNotification } from './notifier.ts'
@@ -127,7 +132,12 @@ export class OtherBalancerViews {
   async exchangeViews(own: DatedBalancerView): Promise<void> {
     const { serf, clock } = this.#deps
     const others = listOtherBalancers(serf)
-    const key = JSON.stringify([others, buildChangeKey(own), own.notifies, own.notified?.alerts])
+    const key = JSON.stringify([
+      others,
+      listAlertFieldsToCompare(own),
+      own.notifies,
+      own.notified?.alerts,
+    ])
     const pauseMs = Math.min(
       ...[own, ...this.views()].map(view => REPEAT_MS[computeOverallStatus(view.alerts)]),
       ...[...this.#misses.values()].map(misses => (misses <= RETRIES_MAX ? 0 : REPEAT_MS.degraded)),
@@ -153,7 +163,9 @@ export class OtherBalancerViews {
   async #fetchViews(names: readonly string[], changed: string | undefined): Promise<void> {
     if (!this.#deps.peers.canAsk('GET /internal/view')) return
     const askedAtMs = this.#deps.clock.nowMs()
-    const views = await askForViews(this.#deps, names, changed, view => this.#store(view, askedAtMs))
+    const views = await askBalancersForViews(this.#deps, names, changed, view =>
+      this.#store(view, askedAtMs),
+    )
     const before = this.listUnresponsive().join()
     for (const name of names.filter(name => !views.some(({ balancer }) => balancer === name)))
       if ((this.#storedViews.get(name)?.atMs ?? 0) < askedAtMs)
@@ -216,7 +228,7 @@ export async function askForSummary({ serf, peers, clock }: Deps): Promise<Summa
  * Converts a load balancer's alerts and last notification to the form that is sent to another load
  * balancer. In that form, wall clock times are replaced with ages.
  */
-export function toResponse(
+export function toViewResponse(
   view: DatedBalancerView,
   nowMs: number,
   isRestricted?: boolean,
@@ -232,7 +244,7 @@ export function toResponse(
   }
 }
 
-function fromResponse(balancer: string, view: BalancerView, nowMs: number): DatedBalancerView {
+function fromViewResponse(balancer: string, view: BalancerView, nowMs: number): DatedBalancerView {
   const { alerts, notifies, notified } = view
   return {
     balancer,
@@ -245,11 +257,11 @@ function fromResponse(balancer: string, view: BalancerView, nowMs: number): Date
   }
 }
 
-function buildChangeKey({ alerts }: DatedBalancerView) {
+function listAlertFieldsToCompare({ alerts }: DatedBalancerView) {
   return alerts.map(({ id, code, severity, cause }) => [id, code, severity, cause])
 }
 
-async function askForViews(
+async function askBalancersForViews(
   { peers, clock }: Deps,
   names: readonly string[],
   changed: string | undefined,
@@ -257,13 +269,18 @@ async function askForViews(
 ): Promise<DatedBalancerView[]> {
   const views: DatedBalancerView[] = []
   const onResponse = (name: string, response: BalancerView) => {
-    const received = fromResponse(name, response, clock.wallMs())
+    const received = fromViewResponse(name, response, clock.wallMs())
     // A malicious member could pose as a load balancer and claim that a notification was already sent,
     // so that this load balancer stays silent. An untrusted member's claims about notifications are
     // therefore ignored, and its alerts are limited to warnings.
     const view = peers.mayCommand(name)
       ? received
-      : { ...received, alerts: limitToWarnings(received.alerts), notifies: false, notified: undefined }
+      : {
+          ...received,
+          alerts: restrictUntrustedAlerts(received.alerts),
+          notifies: false,
+          notified: undefined,
+        }
     views.push(view)
     onView?.(view)
   }

@@ -32,7 +32,7 @@ import {
   type Case,
   hasOtherReadyInstance,
   isMemberGone,
-  isWithinStartTime,
+  isWithinNormalStartDuration,
   makeCases,
   listCasePools,
   getPoolTitle,
@@ -42,7 +42,7 @@ import { buildServerId } from '../alerts/alert.ts'
 import { caseAlerts } from '../alerts/alerts.ts'
 import { findReplicasForInstance, listScaledServicesOnMember } from '../alerts/replicas.ts'
 import type { BackupServer } from '../../../balancer/metrics/index.ts'
-import { isPartition } from '../alerts/rules/node.ts'
+import { isIsolatedByPartition } from '../alerts/rules/node.ts'
 import { describeCaseState as stateText } from '../alerts/states.ts'
 
 const OFF_NAMED_MAX = 2
@@ -139,7 +139,7 @@ function buildBackupServer({ pool, name, address, isUp }: BackupServer): ReportS
  * undefined if there are none.
  */
 export function buildReportRefusals(facts: Facts): ReportRefusal[] | undefined {
-  const labeledServers = (facts.containers ?? []).filter(isRefused)
+  const labeledServers = (facts.containers ?? []).filter(isContainerRefused)
   const worstFirst = labeledServers.toSorted(
     (a, b) => Number(b.isBlocked === true) - Number(a.isBlocked === true),
   )
@@ -151,7 +151,7 @@ export function buildReportRefusals(facts: Facts): ReportRefusal[] | undefined {
   return refusals.length === 0 ? undefined : refusals
 }
 
-export function isRefused(labeled: Case['labeled']): boolean {
+export function isContainerRefused(labeled: Case['labeled']): boolean {
   return (
     labeled?.reason !== undefined &&
     labeled.pool === undefined &&
@@ -183,7 +183,7 @@ function buildReportServer(pool: string, about: Case, canAskOthers: boolean): Re
   const alerts = caseAlerts(about)
   const fault = alerts.find(isFault)
   const shown = fault ?? alerts.find(({ code }) => code === 'drained' || code === 'container-out')
-  const isCutOff = member?.status === 'failed' && isPartition(about.facts)
+  const isCutOff = member?.status === 'failed' && isIsolatedByPartition(about.facts)
   const state = toReportState(about)
   const needsLook = fault !== undefined && !isStarting(about)
   const usual = state === 'ready' ? undefined : stateText(about)
@@ -247,7 +247,7 @@ function isStarting(about: Case): boolean {
   if (labeled !== undefined) return STARTING_REASONS.includes(labeled.reason?.code ?? '')
   if (service?.state !== 'starting') return false
   return caseAlerts(about).every(
-    alert => !isFault(alert) || (alert.code === 'not-ready' && isWithinStartTime(about)),
+    alert => !isFault(alert) || (alert.code === 'not-ready' && isWithinNormalStartDuration(about)),
   )
 }
 
@@ -418,7 +418,7 @@ export function buildReportRoutes(
  * Lists the work in progress: drains that operators have started, and planned stops and starts of
  * services.
  */
-export function buildReportJobs(facts: Facts): ReportJob[] {
+export function listWorkInProgress(facts: Facts): ReportJob[] {
   const { drains, servers } = facts
   const stops = servers
     .filter(({ why }) => why === 'draining')

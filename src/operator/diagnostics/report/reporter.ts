@@ -21,7 +21,7 @@ import {
   isFault,
   Listeners,
   messageOf,
-  readProcess,
+  readProcessStat,
   type Scope,
   sleep,
   StateFile,
@@ -36,7 +36,7 @@ import { listUndrainedFailedMembers, makeCases } from '../alerts/cases.ts'
 import type { Facts, RaisedAlert } from '../alerts/facts.ts'
 import { HOST_CONDITION_REASON } from '../alerts/host-conditions.ts'
 import { withCauses } from '../alerts/inhibition.ts'
-import { reachesNoServer } from '../alerts/rules/node.ts'
+import { areAllRemoteServersUnreachable } from '../alerts/rules/node.ts'
 import { Heartbeat } from '../drivers/heartbeat.ts'
 import { createLinkDownCheck } from '../drivers/link.ts'
 import { TrafficWatch } from '../traffic/traffic-watch.ts'
@@ -50,7 +50,7 @@ import { ContainerChanges } from './container-changes.ts'
 import { FiringAlerts } from './firing-alerts.ts'
 import { AgentDowntime } from './agent-downtime.ts'
 import { NOTIFIED, Notifier } from './notifier.ts'
-import { type DatedBalancerView, OtherBalancerViews, toResponse } from './other-balancers.ts'
+import { type DatedBalancerView, OtherBalancerViews, toViewResponse } from './other-balancers.ts'
 import * as parts from './report-sections.ts'
 import { AlertHistory } from './alert-history.ts'
 import { UnobservedAlerts } from './unobserved.ts'
@@ -235,11 +235,11 @@ export class Reporter {
     if (atMs !== undefined && atMs < this.#wallMs())
       return await this.past.readReportAt(atMs, this.report())
     await traffic.fetchLatestCounts()
-    return { ...this.#currentMoment(), traffic: this.#sample() }
+    return { ...this.#timestampedReport(), traffic: this.#sample() }
   }
 
   report(): HealthReport {
-    return this.#currentMoment().report
+    return this.#timestampedReport().report
   }
 
   /**
@@ -247,7 +247,7 @@ export class Reporter {
    * current as `GET /v1/status`.
    */
   async summary(): Promise<SummaryResponse> {
-    await this.#nextPass()
+    await this.#runOrJoinNextPass()
     const { alerts } = this.report()
     return { summary: await this.#buildSummary(alerts), alerts }
   }
@@ -276,7 +276,7 @@ export class Reporter {
     // In that case, send the traffic in a separate event shortly afterward.
     listener({
       event: 'report',
-      data: { ...this.#currentMoment(), traffic: sample?.missing ? undefined : sample },
+      data: { ...this.#timestampedReport(), traffic: sample?.missing ? undefined : sample },
     })
     if (sample?.missing) void this.#sendTraffic(true)
     if (this.#bye !== undefined) listener(this.#bye)
@@ -307,7 +307,7 @@ export class Reporter {
    * Returns the wall clock time at which the firing alert with this ID began, or undefined if no such
    * alert is firing.
    */
-  sinceOf(id: string): number | undefined {
+  getAlertStartMs(id: string): number | undefined {
     return this.#moment?.report.alerts.find(alert => alert.id === id)?.sinceMs
   }
 
@@ -318,7 +318,7 @@ export class Reporter {
    */
   handleViewRequest(changed: string | undefined, { isRestricted }: RequestSender): BalancerView {
     if (changed !== undefined) void this.#others.fetchChangedView(changed)
-    return toResponse(this.#ownView(), this.#wallMs(), isRestricted)
+    return toViewResponse(this.#ownView(), this.#wallMs(), isRestricted)
   }
 
   wake(): void {
@@ -339,7 +339,7 @@ export class Reporter {
       this.#isPassRequested = false
       if (this.#bye !== undefined) break
       const startMs = clock.nowMs()
-      await this.#nextPass().catch(failure => this.#logFailure(failure))
+      await this.#runOrJoinNextPass().catch(failure => this.#logFailure(failure))
       tookMs = clock.nowMs() - startMs
       this.#refreshRemoteFacts()
     } while (this.#isPassRequested)
@@ -370,15 +370,15 @@ export class Reporter {
     const conditions = () => JSON.stringify(this.raisedAlerts().map(({ code }) => code))
     const before = conditions()
     this.#traffic.add(this.#deps.sources.clock.nowMs(), sample)
-    this.#watchHaproxy(sample)
-    const areServersDue = second % this.#allServersIntervalSeconds() === 0
+    this.#detectHaproxyDown(sample)
+    const areServersDue = second % this.#secondsBetweenAllServerReports() === 0
     const { jobs, scale = [], alerts, pools } = this.report()
     // The explanation of a replica count includes the request rate, so it needs frequent updates while
     // someone is watching.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = !this.#hasFault && jobs.length === 0 && !showsRate
     const isPassDue = isQuiet
-      ? second % Math.max(QUIET_PASS_SECONDS, this.#allServersIntervalSeconds()) === 0
+      ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsBetweenAllServerReports()) === 0
       : areServersDue
     if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
     this.#deps.traffic.setPools(pools)
@@ -404,12 +404,12 @@ export class Reporter {
    * Detects that HAProxy isn't responding by counting missed samples. Samples arrive every second, so
    * this is faster than waiting for the next full report.
    */
-  #watchHaproxy(sample: Sample | undefined): void {
+  #detectHaproxyDown(sample: Sample | undefined): void {
     this.#misses = sample === undefined ? this.#misses + 1 : 0
     this.#haproxyDown = []
     if (this.#misses < MISSES_MIN.halted) return
     const { workerPid } = this.#deps.balancing.status().haproxy
-    const state = workerPid === undefined ? undefined : readProcess(workerPid)?.state
+    const state = workerPid === undefined ? undefined : readProcessStat(workerPid)?.state
     const isHalted = state === undefined || /[TtZX]/.test(state)
     if (isHalted || this.#misses >= MISSES_MIN.running)
       this.#haproxyDown = [{ code: 'haproxy-down', isHalted }]
@@ -467,7 +467,7 @@ export class Reporter {
   }
 
   /** Resolves after a pass that starts after this call. Concurrent callers share that pass. */
-  #nextPass(): Promise<void> {
+  #runOrJoinNextPass(): Promise<void> {
     this.#waitingPass ??= this.#lastPass.then(() => {
       this.#waitingPass = undefined
       return this.#pass()
@@ -531,7 +531,7 @@ export class Reporter {
         // Require more than two hosts. With only two, getting no responses could just as well mean that
         // the other host has failed.
         facts.cluster.alive + facts.cluster.failed.length > 2 &&
-        reachesNoServer(facts) &&
+        areAllRemoteServersUnreachable(facts) &&
         'a network failure: it is getting no response from any server or other load balancer'
     this.#cutOff = evidence ? [{ code: 'partitioned', evidence }] : []
     return {
@@ -576,13 +576,13 @@ export class Reporter {
       providers: parts.buildReportProviders(balancing.providers(), facts.raised),
       routes: parts.buildReportRoutes(balancing.settings(), sources.certificates()),
       refusals: parts.buildReportRefusals(facts),
-      jobs: [...deploys(), ...parts.buildReportJobs(facts)],
+      jobs: [...deploys(), ...parts.listWorkInProgress(facts)],
       applications: this.#deps.applications(),
       changes: this.#changes.list(Math.ceil(nowMs) + 1),
     }
   }
 
-  #currentMoment(): ReportMoment {
+  #timestampedReport(): ReportMoment {
     const { report } = this.#moment as ReportMoment // `start` has already created the first report.
     return { atMs: this.#wallMs(), report }
   }
@@ -612,7 +612,7 @@ export class Reporter {
    * Returns the interval in seconds between two reports of all servers. It is 1 to 5 s for up to 1,000
    * servers, and 25 s for 5,000 servers.
    */
-  #allServersIntervalSeconds(): number {
+  #secondsBetweenAllServerReports(): number {
     const servers = this.#serverCount()
     const secondsMin = Math.max(1, Math.ceil(servers / SERVERS_PER_SECOND_MAX))
     return Math.max(secondsMin, Math.min(5, Math.ceil(servers / SERVERS_PER_SECOND)))

@@ -4,7 +4,7 @@ import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import type { Range } from '../../../cluster/api/index.ts'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
-import { ALL_POOLS, emptyTally, type RequestFailure } from '../../../balancer/metrics/index.ts'
+import { ALL_POOLS, emptyRequestTotals, type RequestFailure } from '../../../balancer/metrics/index.ts'
 import { toBucket } from '../../../balancer/metrics/histogram.ts'
 import type { SlowPath } from '../../../balancer/metrics/slow-paths.ts'
 import { Counts, serializeCounts, TrafficStore } from '../../../balancer/metrics/traffic-store.ts'
@@ -39,7 +39,7 @@ class Counter {
     for (let doneMs = 0; doneMs < forMs; doneMs += stepMs, this.wallMs += stepMs) {
       const requests = (rate * stepMs) / 1_000
       const web = {
-        ...emptyTally(),
+        ...emptyRequestTotals(),
         requests,
         failed: failures.length,
         times: new Map([[toBucket(ms), requests]]),

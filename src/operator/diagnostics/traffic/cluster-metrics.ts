@@ -13,12 +13,12 @@ import type {
 } from '../../../cluster/api/index.ts'
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import {
-  addTally,
+  addRequestTotals,
   ALL_POOLS,
   type AllCounts,
   type Counts,
   countUpTo,
-  emptyTally,
+  emptyRequestTotals,
   mergeFailures,
   type MetricQuery,
   computePercentiles,
@@ -28,8 +28,8 @@ import {
   STEPS,
   type RequestTotals,
 } from '../../../balancer/metrics/index.ts'
-import { absenceText, failureText } from '../../../balancer/metrics/sentences.ts'
-import { type IncompleteMetricsReason, gapText, metricsLimitationText } from './sentences.ts'
+import { missingTrafficText, failureText } from '../../../balancer/metrics/sentences.ts'
+import { type IncompleteMetricsReason, metricsGapText, metricsLimitationText } from './sentences.ts'
 
 /** The responses of all load balancers to one metrics query. */
 export interface AllMetrics {
@@ -52,7 +52,7 @@ export function combineBalancerMetrics(query: MetricQuery, wallMs: number, all: 
   const responses = new Map<string, Counts>()
   const missing: MissingBalancer[] = []
   for (const [name, counts] of all)
-    if (typeof counts === 'string') missing.push({ name, why: absenceText(counts) })
+    if (typeof counts === 'string') missing.push({ name, why: missingTrafficText(counts) })
     else responses.set(name, counts)
   return { query, untilMs: Math.round(wallMs), responses, missing }
 }
@@ -125,8 +125,8 @@ function describeCoverage({ query: { range }, untilMs, responses, missing }: All
     ),
   )
   for (const [balancer, metrics] of responses) {
-    const gapMs = computeGapMs(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
-    if (gapMs > 0) notes.push(gapText(balancer, gapMs))
+    const gapMs = computeUnmeasuredMs(metrics, metrics.whole.atMs, metrics.untilMs, metrics.whole)
+    if (gapMs > 0) notes.push(metricsGapText(balancer, gapMs))
   }
   return { range, fromMs: untilMs - STEPS[range].rangeMs, untilMs, missing, notes }
 }
@@ -145,11 +145,11 @@ function buildSeries(all: AllMetrics): MetricSeries {
     const parts = balancers.map(({ metrics, shiftMs, rollups }) => {
       const beginMs = atMs - shiftMs
       const rollup = rollups.get(beginMs)
-      return { rollup, gapMs: computeGapMs(metrics, beginMs, beginMs + stepMs, rollup) }
+      return { rollup, gapMs: computeUnmeasuredMs(metrics, beginMs, beginMs + stepMs, rollup) }
     })
     const rollups = parts.flatMap(({ rollup }) => (rollup?.measuredMs ? rollup : []))
     const isPartial = sumOf(parts, 'gapMs') > 0 || undefined
-    if (rollups.length > 0) points.push({ atMs, ...buildPoint(rollups, pool), isPartial })
+    if (rollups.length > 0) points.push({ atMs, ...buildMetricPoint(rollups, pool), isPartial })
   }
   return { stepMs, points, ...toRequestCounts(sumPoolOverRange(all, pool), rangeMs) }
 }
@@ -158,9 +158,9 @@ function buildSeries(all: AllMetrics): MetricSeries {
  * Adds up a pool's traffic in one time step to form a point of a chart.
  * @param rollups one rollup from each load balancer
  */
-function buildPoint(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
+function buildMetricPoint(rollups: readonly Rollup[], pool: string): Omit<MetricPoint, 'atMs'> {
   const parts = rollups.map(({ pools, measuredMs }) => {
-    const tally = pools.get(pool) ?? emptyTally()
+    const tally = pools.get(pool) ?? emptyRequestTotals()
     const seconds = measuredMs / 1_000
     return {
       ...tally,
@@ -169,7 +169,10 @@ function buildPoint(rollups: readonly Rollup[], pool: string): Omit<MetricPoint,
       clientErrors: tally.clientErrors / seconds,
     }
   })
-  const { requests, failed, clientErrors, waiting, times } = parts.reduce(addTally, emptyTally())
+  const { requests, failed, clientErrors, waiting, times } = parts.reduce(
+    addRequestTotals,
+    emptyRequestTotals(),
+  )
   // Round to significant digits, so that a rate of one failure in half an hour doesn't become 0.
   const rounded = (rate: number) => Number(rate >= 100 ? rate.toFixed() : rate.toPrecision(3))
   return {
@@ -185,7 +188,7 @@ function buildPoint(rollups: readonly Rollup[], pool: string): Omit<MetricPoint,
  * Returns how many milliseconds of a period a load balancer did not measure, or 0 if that is less than
  * `GAP_MS_MIN`. `beginMs` and `endMs` are times on that load balancer's clock.
  */
-function computeGapMs(
+function computeUnmeasuredMs(
   metrics: Counts,
   beginMs: number,
   endMs: number,
@@ -199,7 +202,7 @@ function computeGapMs(
 
 function sumPoolOverRange({ responses }: AllMetrics, pool: string): RequestTotals {
   const tallies = [...responses.values()].flatMap(({ whole }) => whole.pools.get(pool) ?? [])
-  return tallies.reduce(addTally, emptyTally())
+  return tallies.reduce(addRequestTotals, emptyRequestTotals())
 }
 
 function listPoolNames({ responses }: AllMetrics): string[] {

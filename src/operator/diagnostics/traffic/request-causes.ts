@@ -1,6 +1,6 @@
 import { groupBy, sumOf } from '../../../base/tools/index.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
-import { isAbandoned, isFailedGrpcCall, isOverLimit } from '../../../balancer/metrics/index.ts'
+import { isAbandoned, isFailedGrpcCall, hasHitDefaultLimit } from '../../../balancer/metrics/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { RequestCause } from '../alerts/request-alert.ts'
 
@@ -52,7 +52,7 @@ export class RequestCauses {
     )
     // Skip requests that got a 503, which means that the limit of the whole pool was reached. The
     // `connections-full` alert reports that.
-    const refused = earlyEnds.filter(request => isOverLimit(request) && request.status !== 503)
+    const refused = earlyEnds.filter(request => hasHitDefaultLimit(request) && request.status !== 503)
     this.#refused = [...this.#refused, ...refused]
       .filter(request => atMs - request.atMs < RECENT_MS)
       .slice(-KEPT_MAX)

@@ -17,6 +17,6 @@ export function metricsLimitationText(
   }[lack]
 }
 
-export function gapText(balancer: string, gapMs: number): string {
+export function metricsGapText(balancer: string, gapMs: number): string {
   return `For ${formatAge(gapMs)} of this period, ${balancer} recorded no metrics, because its agent or HAProxy was not running.`
 }

@@ -80,7 +80,8 @@ export class TrafficWatch {
       if (nowMs - atMs >= WINDOW_MS.max) this.#failedAtMs.delete(pool)
     const { atMs, wallMs, spanMs, pools } = sample
     this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
-    for (const [pool, counts] of pools) if (countFailed(counts) > 0) this.#failedAtMs.set(pool, atMs)
+    for (const [pool, counts] of pools)
+      if (countFailuresExceptLimited(counts) > 0) this.#failedAtMs.set(pool, atMs)
     this.#causes.add(sample.earlyEnds, wallMs)
     this.#notableClients = sample.clients ?? this.#notableClients
     const refused = this.#causes.unread
@@ -101,7 +102,7 @@ export class TrafficWatch {
     const { samples, begun, fromMs } = long.goesOn
       ? long
       : this.#selectWindow(pool, nowMs, RECENT_REQUESTS_MIN)
-    const failed = sumOf(samples, countFailed)
+    const failed = sumOf(samples, countFailuresExceptLimited)
     const requests = Math.max(begun, failed) // A request can start before the window and fail inside it.
     if (failed < Math.max(FAILURE_THRESHOLDS.countMin, FAILURE_THRESHOLDS.shareMin * requests))
       return []
@@ -111,7 +112,14 @@ export class TrafficWatch {
         .find(found => found.pool === pool && found.code !== 'response-timed-out') ??
       findErrorResponses(pool, samples)
     return [
-      { code: 'requests-fail', pool, requests, failed, cause, isWidespread: isWidespread(samples) },
+      {
+        code: 'requests-fail',
+        pool,
+        requests,
+        failed,
+        cause,
+        isWidespread: areFailuresWidespread(samples),
+      },
     ]
   }
 
@@ -129,7 +137,7 @@ export class TrafficWatch {
       if (nowMs - atMs >= WINDOW_MS.min && begun >= requestsMin) break
       const sample = pools.get(pool)
       if (sample !== undefined) samples.push(sample)
-      if (sample && countFailed(sample) > 0) failing.push({ atMs, requestsSince: begun })
+      if (sample && countFailuresExceptLimited(sample) > 0) failing.push({ atMs, requestsSince: begun })
       begun += sample?.requests ?? 0
       fromMs = wallMs - spanMs
     }
@@ -139,7 +147,7 @@ export class TrafficWatch {
       last !== undefined &&
       first !== undefined &&
       last.atMs - first.atMs > WINDOW_MS.min &&
-      last.requestsSince * sumOf(samples, countFailed) <=
+      last.requestsSince * sumOf(samples, countFailuresExceptLimited) <=
         MISSED_FAILURES_MAX * (first.requestsSince - last.requestsSince)
     return { samples, begun, fromMs, goesOn }
   }
@@ -180,11 +188,11 @@ export class TrafficWatch {
  * have their own alerts. Otherwise, a malicious client could trigger a failure alert and wake up an
  * operator just by flooding the site until it is refused.
  */
-function countFailed({ failed, limited }: PoolSample): number {
+function countFailuresExceptLimited({ failed, limited }: PoolSample): number {
   return failed - limited
 }
 
-function isWidespread(samples: readonly PoolSample[]): boolean {
+function areFailuresWidespread(samples: readonly PoolSample[]): boolean {
   const byClient = new Map<string, number>()
   for (const [client, count] of samples.flatMap(({ failedByClient }) => [...failedByClient]))
     byClient.set(client, count + (byClient.get(client) ?? 0))

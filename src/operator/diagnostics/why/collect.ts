@@ -3,7 +3,7 @@ import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster
 import { hasTunnel } from '../drivers/link.ts'
 import type { HostFacts } from '../responses.ts'
 import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
-import { countAddressUse } from '../../../balancer/drain/index.ts'
+import { summarizeVirtualIpUse } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
 import type { EventLogQuery } from '../../../base/event-log/index.ts'
@@ -26,7 +26,7 @@ import {
   recordOf,
   listTraefikAgents,
 } from '../../../cluster/tags/index.ts'
-import { fromSharedAlert, limitToWarnings } from '../alerts/alert.ts'
+import { fromSharedAlert, restrictUntrustedAlerts } from '../alerts/alert.ts'
 import type {
   AgentFacts,
   BalancerFacts,
@@ -37,9 +37,9 @@ import type {
 } from '../alerts/facts.ts'
 import { listHashedEnvironments, collectLocalFacts } from './local-facts.ts'
 import { runsServices } from './other-agents.ts'
-import { findSites } from './site-search.ts'
+import { findMatchingContainersAndRoutes } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { matchesMember, resolveEventLogName } from './search-term.ts'
+import { matchesMember, resolveEventLogServerName } from './search-term.ts'
 
 const CONDITIONS = ['stopping', 'starting', 'overloaded'] as const
 const PROBE_MS = 1_500
@@ -85,11 +85,15 @@ export async function collectFacts(
   const local = await collectLocalFacts(sources, isQuick ? 0 : PROBE_MS, sharedName)
   const services = local.services.filter(({ name }) => service === undefined || name === service.name)
   const localAgentFacts = { ...local, services }
-  const members = findMembers(sources, service === undefined ? sharedName : node, localAgentFacts)
+  const members = findMatchingMembers(
+    sources,
+    service === undefined ? sharedName : node,
+    localAgentFacts,
+  )
   const recordQuery =
     searchTerm === undefined
       ? { kinds: NODE_RECORDS }
-      : { subject: resolveEventLogName(searchTerm, localAgentFacts.servers) }
+      : { subject: resolveEventLogServerName(searchTerm, localAgentFacts.servers) }
   const [others, drains, records, balancerFacts, scaled, addresses, checked] = await Promise.all([
     isQuick
       ? { responses: [...sources.others.lastResponses()], silent: [] }
@@ -98,7 +102,7 @@ export async function collectFacts(
     isQuick ? [] : readRecords(sources, recordQuery),
     readBalancerFacts(sources, isQuick),
     isQuick ? knownReplicas : sources.overview.fetchReplicas(searchTerm),
-    readAddresses(sources, searchTerm),
+    readVirtualIpReports(sources, searchTerm),
     isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
   const serversByIp = groupBy(
@@ -129,7 +133,7 @@ export async function collectFacts(
     scaled,
     nowMs: clock.wallMs(),
     records,
-    ...findSites(sources, searchTerm),
+    ...findMatchingContainersAndRoutes(sources, searchTerm),
     unusedPools: balancer?.unusedPools() ?? [],
     undeployed: sources.undeployed(),
     titles: balancer?.poolTitles() ?? new Map(),
@@ -143,7 +147,9 @@ export async function collectFacts(
     ],
     reported: [
       ...cachedResponses.flatMap(([host, { alerts }]) =>
-        limitToWarnings(alerts.map(alert => ({ ...fromSharedAlert(alert, clock.wallMs()), host }))),
+        restrictUntrustedAlerts(
+          alerts.map(alert => ({ ...fromSharedAlert(alert, clock.wallMs()), host })),
+        ),
       ),
       ...sources.reported(),
     ],
@@ -171,7 +177,7 @@ function findLocalService({ services, serf, balancer }: Sources, searchTerm: str
  * Finds the members that the search term refers to. Without a search term, a load balancer returns all
  * members, and any other node returns only itself and the members that have failed.
  */
-function findMembers(
+function findMatchingMembers(
   sources: Sources,
   searchTerm: string | undefined,
   localAgentFacts: AgentFacts,
@@ -269,8 +275,9 @@ function listLocalDrains({ balancer, addresses }: Sources, { servers }: AgentFac
       sessions: drained.reduce((sum, { traffic }) => sum + (traffic?.sessions ?? 0), 0),
       heldBack: record.forced
         ? undefined
-        : drained.find(server => balancer?.drains.isSuspendedIn(server.pool))?.pool,
-      addresses: record.pool === undefined ? countAddressUse(addresses(), record.server) : undefined,
+        : drained.find(server => balancer?.drains.hasSuspendedDrains(server.pool))?.pool,
+      addresses:
+        record.pool === undefined ? summarizeVirtualIpUse(addresses(), record.server) : undefined,
       silent: [],
     }
   })
@@ -280,7 +287,10 @@ async function readDrains({ clock, drains }: Sources): Promise<readonly DrainRep
   return (await withReadTimeout(clock, drains())) ?? []
 }
 
-async function readAddresses(sources: Sources, searchTerm = ''): Promise<readonly AddressReport[]> {
+async function readVirtualIpReports(
+  sources: Sources,
+  searchTerm = '',
+): Promise<readonly AddressReport[]> {
   const { serf, clock, balancer } = sources
   if (balancer !== undefined) return sources.addresses()
   const mayBeAboutOne =

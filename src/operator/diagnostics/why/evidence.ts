@@ -74,7 +74,7 @@ export function buildEvidence(facts: Facts, isHealthy: boolean): WhyEvidence[] {
     ...members.map(member => memberEvidence(facts, member)),
     ...servers.flatMap(serverEvidence),
     ...facts.drains.filter(({ server }) => isRelevant(server)).map(drain => drainEvidence(node, drain)),
-    ...detections.map(detection => detectionEvidence(node, detection)),
+    ...detections.map(detection => outlierEvidence(node, detection)),
     ...(isAboutNode && balancer !== undefined ? [balancerEvidence(facts, balancer)] : []),
     ...(isAboutNode || facts.raised.length > 0 ? [clusterEvidence(facts)] : []),
     ...(eventLogProblem === undefined
@@ -203,7 +203,7 @@ function drainEvidence(node: string, drain: DrainFacts): WhyEvidence {
  * Returns the block of facts for one outlier detection. The block's `acts` field describes what the
  * detector is doing.
  */
-function detectionEvidence(node: string, report: Detection): WhyEvidence {
+function outlierEvidence(node: string, report: Detection): WhyEvidence {
   const { detector, pool, server } = report
   return createEvidenceBlock('outlier', server ?? pool, node, {
     detector,

@@ -13,7 +13,7 @@ import {
   MusterError,
   probe,
   type ProbeTarget,
-  readProcess,
+  readProcessStat,
 } from '../../../base/tools/index.ts'
 import type { PoolSettings, ServerStatistics, ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { checkReadiness, toProbeTarget, type ServiceStatus } from '../../../host/supervisor/index.ts'
@@ -21,7 +21,7 @@ import type { AgentFacts, PoolFacts, ServerFacts, ServiceFacts } from '../alerts
 import { RECENT_MS } from '../alerts/cases.ts'
 import type { Series } from '../../../balancer/metrics/index.ts'
 import { toSentence } from '../alerts/to-sentence.ts'
-import { findSites } from './site-search.ts'
+import { findMatchingContainersAndRoutes } from './site-search.ts'
 import type { Sources } from './sources.ts'
 import { matchesServer } from './search-term.ts'
 
@@ -114,7 +114,7 @@ function collectServiceFacts(
       reason: reason && toSentence(reason),
       stateAgeMs,
       // State `T`: stopped by a signal. State `t`: stopped by a debugger.
-      isFrozen: pid !== undefined && /t/i.test(readProcess(pid)?.state ?? ''),
+      isFrozen: pid !== undefined && /t/i.test(readProcessStat(pid)?.state ?? ''),
       listens: pid === undefined || !needsPorts ? undefined : findListeningPorts(pid),
       probe:
         pid === undefined
@@ -137,7 +137,8 @@ async function collectServerFacts(
   const statistics = await readStatistics(sources)
   const byName = groupBy(statistics, row => row.server)
   const byAddress = groupBy(statistics, row => row.address)
-  const sites = searchTerm === undefined ? undefined : findSites(sources, searchTerm)
+  const sites =
+    searchTerm === undefined ? undefined : findMatchingContainersAndRoutes(sources, searchTerm)
   const belongsToSite = (server: PoolServer) =>
     sites?.routes.some(({ pool }) => pool === server.pool) ||
     sites?.containers.some(

@@ -47,11 +47,11 @@ export function createFactsHandler(allSources: Sources): Handlers['GET /internal
         : []
     // Parsing drops the fields that only this agent needs.
     return (await import('../responses.ts')).HostFacts.parse({
-      services: limitUnhealthyFirst(services, isServiceHealthy, LISTED_MAX.services).map(service => ({
+      services: takeUnhealthyFirst(services, isServiceHealthy, LISTED_MAX.services).map(service => ({
         ...service,
         lines: undefined,
       })),
-      servers: limitUnhealthyFirst(servers, ({ state }) => state === 'ready', LISTED_MAX.servers),
+      servers: takeUnhealthyFirst(servers, ({ state }) => state === 'ready', LISTED_MAX.servers),
       pools: pools.slice(0, LISTED_MAX.pools),
       environments:
         isRestricted === true ? [] : listHashedEnvironments(sources).slice(0, LISTED_MAX.services),
@@ -82,10 +82,6 @@ async function collectSharedAlerts(sources: Sources, isRestricted?: boolean): Pr
   return alerts.map(alert => toSharedAlert(alert, facts.nowMs, isRestricted))
 }
 
-function limitUnhealthyFirst<T>(
-  all: readonly T[],
-  isGood: (item: T) => boolean,
-  countMax: number,
-): T[] {
+function takeUnhealthyFirst<T>(all: readonly T[], isGood: (item: T) => boolean, countMax: number): T[] {
   return all.toSorted((a, b) => Number(isGood(a)) - Number(isGood(b))).slice(0, countMax)
 }

@@ -1,6 +1,6 @@
 import { expect, test } from 'vitest'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import { matchesMember, matchesServer, resolveEventLogName } from './search-term.ts'
+import { matchesMember, matchesServer, resolveEventLogServerName } from './search-term.ts'
 
 const SERVER = { pool: 'web', name: 'web-2:3001', ip: '10.0.0.7', port: 3001 }
 
@@ -34,9 +34,11 @@ test('muster why finds a member by the same search terms, even if none of its se
 test('muster why looks up records by the name that the event log uses', () => {
   const servers = [{ pool: 'web', name: 'web-1', address: '10.0.0.7:3000' }]
   for (const name of ['web-1', 'web/web-1', 'web-1:3000', 'web/web-1:3000'])
-    expect(resolveEventLogName(name, servers)).toBe('web-1')
+    expect(resolveEventLogServerName(name, servers)).toBe('web-1')
   expect(
-    resolveEventLogName('web-2:3001', [{ pool: 'web', name: 'web-2:3001', address: '10.0.0.7:3001' }]),
+    resolveEventLogServerName('web-2:3001', [
+      { pool: 'web', name: 'web-2:3001', address: '10.0.0.7:3001' },
+    ]),
   ).toBe('web-2:3001')
-  expect(resolveEventLogName('10.0.0.7:3000', servers)).toBe('10.0.0.7:3000')
+  expect(resolveEventLogServerName('10.0.0.7:3000', servers)).toBe('10.0.0.7:3000')
 })

@@ -35,7 +35,7 @@ export function matchesMember(searchTerm: string, member: SerfMember, defaultPoo
  * Finds the server that a search term refers to, and returns the name under which the event log lists
  * that server.
  */
-export function resolveEventLogName(
+export function resolveEventLogServerName(
   searchTerm: string,
   servers: readonly { readonly pool: string; readonly name: string; readonly address: string }[],
 ): string {

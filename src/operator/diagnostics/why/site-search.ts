@@ -13,7 +13,7 @@ const SITE = /^(?:https?:\/\/)?([*\w.-]+?)\.?(?::\d+)?(\/[^?#]*)?(?:[?#].*)?$/
 export type SiteMatches = Required<Pick<Facts, 'containers' | 'routes'>>
 
 /** Finds the containers and routes that match a search term. Without a term, returns all containers. */
-export function findSites(
+export function findMatchingContainersAndRoutes(
   { containers, balancer }: Pick<Sources, 'containers' | 'balancer'>,
   searchTerm: string | undefined,
 ): SiteMatches {

@@ -40,7 +40,7 @@ import { buildEvidence } from './evidence.ts'
 import { toScaleReport } from './scale.ts'
 import { listContainerNames } from './site-search.ts'
 import type { Sources } from './sources.ts'
-import { resolveEventLogName } from './search-term.ts'
+import { resolveEventLogServerName } from './search-term.ts'
 
 const RECORDS_MAX = 12
 const CHANGES_PER_RECORD_MAX = 4
@@ -59,7 +59,7 @@ export async function buildWhyReport(
   askForMetrics?: () => Promise<AllMetrics>,
 ): Promise<WhyReport> {
   const [facts, metrics] = await Promise.all([collectFacts(sources, searchTerm), askForMetrics?.()])
-  const { alerts, related, ...answer } = withCertificate(buildWhyResult(facts), facts, sources)
+  const { alerts, related, ...answer } = withCertificateFindings(buildWhyResult(facts), facts, sources)
   const states = [...answer.states, ...describeScheduledJobs(facts, sources)]
   const isGone = alerts.length + states.length === 0
   if (isGone && findLastProofOfExistence(facts) === undefined)
@@ -75,7 +75,7 @@ export async function buildWhyReport(
     isGone: isGone || undefined,
     failures: metrics && (await import('./failing-requests.ts')).selectFailingRequests(metrics, facts),
     evidence: buildEvidence(facts, !isGone && !alerts.some(isFault)),
-    records: facts.records.slice(-RECORDS_MAX).map(record => shortenRecord(record, facts)),
+    records: facts.records.slice(-RECORDS_MAX).map(record => shortenIfReceipt(record, facts)),
     silent: facts.silent,
     needsKey: facts.needsKey || undefined,
   }
@@ -116,7 +116,7 @@ function describeScheduledJobs({ searchTerm, nowMs }: Facts, { schedules }: Sour
  * Adds the alerts and states of the certificate that matches the search term. A member and a
  * certificate can have the same name, in which case the result covers both.
  */
-function withCertificate(
+function withCertificateFindings(
   { alerts, states, related }: WhyResult,
   facts: Facts,
   { certificates }: Sources,
@@ -161,7 +161,7 @@ function toAlertReport(alert: ActiveAlert, { sinceOf }: Sources): Alert {
 
 /** Returns the message for a search term that appears in the event log but no longer exists. */
 function noLongerExistsText(facts: Facts): string {
-  const about = { facts, name: resolveEventLogName(facts.searchTerm ?? '', facts.servers) }
+  const about = { facts, name: resolveEventLogServerName(facts.searchTerm ?? '', facts.servers) }
   return say`${about.name} is no longer ${findLastRemoval(about)?.why === 'unlisted' ? 'listed' : 'in the cluster'}; its last record is from ${formatTimeAgo(about, findLastProofOfExistence(facts)?.at)}; to see it: ${shell`muster history ${about.name}`}`
 }
 
@@ -211,11 +211,11 @@ function notFoundMessage(
  * Shortens a receipt, which is the event log's record of a change in HAProxy. Other records are
  * returned unchanged.
  */
-function shortenRecord(record: HistoryRecord, { searchTerm, servers }: Facts): HistoryRecord {
+function shortenIfReceipt(record: HistoryRecord, { searchTerm, servers }: Facts): HistoryRecord {
   if (record.kind !== 'receipt') return record
   const { commands: _, ...rest } = record // `muster history` shows the commands
   const changes = listServerChanges(record)
-  const name = searchTerm === undefined ? undefined : resolveEventLogName(searchTerm, servers)
+  const name = searchTerm === undefined ? undefined : resolveEventLogServerName(searchTerm, servers)
   const matching = changes.filter(
     change =>
       name === undefined || [change['server'], change['address'], change['pool']].includes(name),

@@ -86,7 +86,7 @@ export function buildPools(sections: readonly CfgSection[], escape: (text: strin
  */
 function parseBackend(section: CfgSection): Backend | undefined {
   const servers = section.servers.map(line => parseServer(line, section)).filter(hasNetworkAddress)
-  const model = servers.find(isActive) ?? servers.find(server => !isBackup(server)) ?? servers[0]
+  const model = servers.find(isActive) ?? servers.find(server => !hasBackupOption(server)) ?? servers[0]
   const isOff = findLastKeyword(section, ['disabled', 'enabled']) === 'disabled'
   return model === undefined || isOff ? undefined : { section, servers, model }
 }
@@ -160,14 +160,14 @@ function findOptionValue(options: readonly Option[], keyword: string): string | 
   return options.findLast(option => option.keyword === keyword)?.value
 }
 
-function isBackup({ all }: Server): boolean {
+function hasBackupOption({ all }: Server): boolean {
   return isOptionEnabled(all, 'backup')
 }
 
 function isActive(server: Server): boolean {
   const { all } = server
   return (
-    !isBackup(server) &&
+    !hasBackupOption(server) &&
     !isOptionEnabled(all, 'disabled', 'enabled') &&
     findOptionValue(all, 'weight') !== '0'
   )
@@ -249,7 +249,9 @@ function buildMemberLoop(
     getsCheck && 'check',
     needsPort && 'port {{port}}',
     ...inherited,
-    shouldJoinAsBackup(backend) ? 'backup' : isOptionEnabled(defaults, 'backup') && 'no-backup',
+    shouldMembersJoinAsBackupServers(backend)
+      ? 'backup'
+      : isOptionEnabled(defaults, 'backup') && 'no-backup',
     isOptionEnabled(defaults, 'disabled', 'enabled') && 'enabled',
     findOptionValue(all, 'weight') === undefined && 'weight {{weight}}',
   ].filter(option => option !== false)
@@ -305,10 +307,10 @@ function toPerMemberOption(
  * `backup` servers and at most one active server. Such a backend is often a database, which must not
  * get a second writer.
  */
-function shouldJoinAsBackup({ servers }: Backend): boolean {
+function shouldMembersJoinAsBackupServers({ servers }: Backend): boolean {
   const active = servers.filter(isActive)
   const isOne = active.length <= 1 && active.every(({ line }) => line.words[0] === 'server')
-  return isOne && servers.some(isBackup)
+  return isOne && servers.some(hasBackupOption)
 }
 
 function createInfoRemark(line: CfgLine, advice: string): Remark {
@@ -326,7 +328,7 @@ function listMemberRemarks(backend: Backend, below: CfgLine, getsCheck: boolean)
     keyword => isIP(model.host) === 0 && findOptionValue(model.own, keyword)?.includes(model.host),
   )
   const advices = [
-    shouldJoinAsBackup(backend) &&
+    shouldMembersJoinAsBackupServers(backend) &&
       'Members join as backup servers, because this backend currently lists at most one active server. To balance requests across the members too, remove "backup" from their line in the template.',
     getsCheck &&
       'This server has no "check" option, but Muster adds one for members so that a dead member gets no requests.',

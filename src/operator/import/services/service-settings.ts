@@ -81,7 +81,7 @@ export function resolveUserName(
  * otherwise run commands as root.
  * @returns undefined if only root can change the file
  */
-export function chooseUserForFile(
+export function chooseUserFromFileWriters(
   tracker: LineTracker,
   path: string,
   host: ImportHost,
@@ -212,7 +212,10 @@ export function guessPort(
  * Removes the `PORT` environment variable if it equals `port`, because the agent sets `PORT` to that
  * value anyway.
  */
-export function withoutPort(variables: Variables, port: number | undefined): Variables {
+export function withoutRedundantPortVariable(
+  variables: Variables,
+  port: number | undefined,
+): Variables {
   const { PORT, ...others } = variables
   return PORT === String(port) ? others : variables
 }

@@ -16,10 +16,10 @@ import {
   guessPort,
   toServiceName,
   parseStopSignal,
-  chooseUserForFile,
+  chooseUserFromFileWriters,
   resolveUserName,
   type Variables,
-  withoutPort,
+  withoutRedundantPortVariable,
 } from './service-settings.ts'
 import {
   parseIniLines,
@@ -189,7 +189,7 @@ function createImportContext(
   return {
     account: tracker,
     host,
-    starter: () => chooseUserForFile(tracker, path, host),
+    starter: () => chooseUserFromFileWriters(tracker, path, host),
     last: (section, key) =>
       tracker.consume(line => line.section === section && line.key === key).at(-1),
   }
@@ -371,7 +371,7 @@ function convertProgram(
       user,
       no_new_privileges: user === undefined ? undefined : false,
       ignore_sigpipe: true, // Python ignores SIGPIPE, and supervisord's child processes inherit that
-      env: withoutPort(env, listener?.port),
+      env: withoutRedundantPortVariable(env, listener?.port),
       ...listener,
       restart,
       stop,

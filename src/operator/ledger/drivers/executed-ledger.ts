@@ -63,7 +63,7 @@ const SAFE_METHODS: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'TR
  * @throws the system error if the file can't be opened
  */
 export function openLedger(options: LedgerOptions = {}): ExecutedLedger {
-  const { idOf = readDefaultId, answers = true } = options
+  const { idOf = readIdFromHeaderOrQuery, answers = true } = options
   const store = options.file === undefined ? createMemoryStore() : openFileStore(options.file)
   let size = store.initialSize
   const isFull = () => size > BYTES_MAX
@@ -124,7 +124,7 @@ function createMemoryStore(): Store {
   }
 }
 
-function readDefaultId(request: IncomingMessage): string | undefined {
+function readIdFromHeaderOrQuery(request: IncomingMessage): string | undefined {
   const header = request.headers['x-ledger-id']
   if (typeof header === 'string') return header
   return new URLSearchParams(extractQuery(request.url ?? '/')).get('id') ?? undefined

@@ -4,7 +4,7 @@
  */
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
-import { type ReleaseSet, resolveReleases } from '../release-set.ts'
+import { type ReleaseSet, readOldAndNextReleases } from '../release-set.ts'
 import { NO_VOLUMES, addDeployToVolumeTable } from '../volume-usage.ts'
 import {
   APPLICATION_NAME,
@@ -49,7 +49,7 @@ export function readRelease(stateDir: string, application: string, id: string): 
  * Reads an application's saved state, or returns an empty state if the file is damaged. The application
  * then waits for its next deploy, and loading the configuration produces a warning.
  */
-export function readSavedOrEmpty(stateDir: string, name: string): SavedApplication {
+export function readSavedApplicationOrEmpty(stateDir: string, name: string): SavedApplication {
   try {
     return readSavedApplication(stateDir, name)
   } catch {
@@ -82,7 +82,7 @@ export function readRunningRelease(stateDir: string, application: string): Relea
     const saved = readSavedApplication(stateDir, application)
     const complete = saved.complete[0]?.release
     return complete
-      ? resolveReleases({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
+      ? readOldAndNextReleases({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
       : undefined
   } catch {
     return undefined
@@ -93,8 +93,11 @@ export function readRunningRelease(stateDir: string, application: string): Relea
  * Returns the releases of the completed deploys, newest first. The entry for a damaged release is
  * undefined.
  */
-export function readCompleteReleases(stateDir: string, application: string): (Release | undefined)[] {
-  return readSavedOrEmpty(stateDir, application).complete.map(({ release }) =>
+export function readReleasesOfCompletedDeploys(
+  stateDir: string,
+  application: string,
+): (Release | undefined)[] {
+  return readSavedApplicationOrEmpty(stateDir, application).complete.map(({ release }) =>
     readReleaseIfAny(stateDir, application, release),
   )
 }
@@ -110,7 +113,7 @@ export function readVolumes(stateDir: string, application: string): VolumeTable 
   } catch {
     // the next deploy rewrites the file
   }
-  return readSavedOrEmpty(stateDir, application).complete.reduceRight(
+  return readSavedApplicationOrEmpty(stateDir, application).complete.reduceRight(
     (table, { number, release }) =>
       number > table.deploy
         ? addDeployToVolumeTable(table, number, readReleaseIfAny(stateDir, application, release))
@@ -136,13 +139,13 @@ export function readSavedReleaseSet(
       tried: undefined,
       databases,
       hasWorkers,
-      ...(hasFence(stateDir, application, complete[0]) && { isFenced: true }),
+      ...(isDeployFenced(stateDir, application, complete[0]) && { isFenced: true }),
     }
   )
 }
 
 /** Returns true if `muster restore` has stopped this deploy's services on this host. */
-export function hasFence(
+export function isDeployFenced(
   stateDir: string,
   application: string,
   deploy: { number: number } | undefined,

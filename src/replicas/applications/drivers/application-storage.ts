@@ -55,7 +55,7 @@ export async function listReplicaContainers({ stateDir, application, volumes }: 
  * none.
  * @throws if the request to Docker fails
  */
-export async function findRunningServer(
+export async function findRunningDatabaseContainer(
   storage: ApplicationStorage,
   volume: string,
 ): Promise<Container | undefined> {

@@ -22,17 +22,17 @@ import { Application, type DeployId, type LeaseRequest } from '../application.ts
 import { type Topology, computeTopology } from '../topology.ts'
 import {
   listApplications,
-  hasFence,
+  isDeployFenced,
   setWorkersMarker,
   readRelease,
   readReleaseIfAny,
-  readSavedOrEmpty,
+  readSavedApplicationOrEmpty,
 } from './application-files.ts'
 import { killLeftoverProcesses } from './leftovers.ts'
 import {
   listDomainChanges,
   type ReleaseSet,
-  resolveReleases,
+  readOldAndNextReleases,
   listServiceChanges,
 } from '../release-set.ts'
 import {
@@ -108,9 +108,9 @@ export class CompleteReleases {
  * Announces this host's completed deploys at startup, so that its first gossip message already includes
  * them.
  */
-export function announceFirstDeploys(stateDir: string, tags: ApplicationsDeps['tags']): void {
+export function announceDeploysAtStartup(stateDir: string, tags: ApplicationsDeps['tags']): void {
   for (const name of listApplications(stateDir))
-    tags.setDeploy(name, readSavedOrEmpty(stateDir, name).complete[0]?.number)
+    tags.setDeploy(name, readSavedApplicationOrEmpty(stateDir, name).complete[0]?.number)
 }
 
 /**
@@ -144,7 +144,7 @@ export class Applications {
     this.#apply = apply
     const runPasses = async () => {
       // Errors can be ignored here, because each application reports its error as an alert.
-      if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.pass()))
+      if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.runPass()))
       if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
       for (const {
         name,
@@ -223,7 +223,9 @@ export class Applications {
         if (problem !== undefined) return { code: 'release-not-applied', application, problem } as const
         if (isFenced)
           return {
-            code: hasFence(this.#deps.stateDir, application, complete[0]) ? 'fenced' : 'copies-differ',
+            code: isDeployFenced(this.#deps.stateDir, application, complete[0])
+              ? 'fenced'
+              : 'copies-differ',
             application,
           }
         const release = complete[0] && releaseNameOf(complete[0].release)
@@ -334,7 +336,7 @@ export class Applications {
       tries: [],
       keepsDatabases: this.findOffer(name, request.number)?.keepsDatabases,
     }
-    const { old, next } = resolveReleases(
+    const { old, next } = readOldAndNextReleases(
       { ...saved, complete: saved.complete[0]?.release, tried },
       id => this.#readRelease(name, id),
     )
@@ -391,7 +393,7 @@ export class Applications {
         const number = getCompletedDeployNumber(member, name)
         return number === undefined || node === serf.local().name ? [] : { number, status }
       })
-    return new Application(name, readSavedOrEmpty(stateDir, name), releaseSets[name], {
+    return new Application(name, readSavedApplicationOrEmpty(stateDir, name), releaseSets[name], {
       clock,
       completeInCluster: () => this.#inCluster.get(name),
       setCompleteInCluster: deploy => this.#inCluster.set(name, deploy),
@@ -404,7 +406,7 @@ export class Applications {
             Boolean(spec.application === name && endpoint && difference && now === 'ready'),
           ),
       isFenced: saved =>
-        hasFence(stateDir, name, saved.complete[0]) ||
+        isDeployFenced(stateDir, name, saved.complete[0]) ||
         this.#moved.hasVolumeMovedAway(
           name,
           serf.local().ip,

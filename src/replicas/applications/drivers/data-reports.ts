@@ -15,7 +15,7 @@ import {
   readReleaseIfAny,
   readRunningRelease,
   readVolumes,
-  readSavedOrEmpty,
+  readSavedApplicationOrEmpty,
 } from './application-files.ts'
 import { findStoredVolumes } from './stored-volumes.ts'
 
@@ -51,7 +51,7 @@ export class DataReports {
   async fetchClusterVolumes(application: string, isQuick = false): Promise<VolumeList> {
     const { stateDir, serf, peers } = this.#requireStorage(application)
     const table = readVolumes(stateDir, application)
-    const placed = readSavedOrEmpty(stateDir, application)
+    const placed = readSavedApplicationOrEmpty(stateDir, application)
       .complete.flatMap(({ release }) =>
         Object.entries(readReleaseIfAny(stateDir, application, release)?.hosts ?? {}),
       )
@@ -103,7 +103,7 @@ export class DataReports {
    */
   listLocalVolumes(application: string, isQuick = false): Promise<StoredVolume[]> {
     const storage = this.#requireStorage(application)
-    return this.#shareSearch(`${application} ${isQuick}`, async () => {
+    return this.#startOrJoinSearch(`${application} ${isQuick}`, async () => {
       const signal = AbortSignal.timeout(chooseMeasureTimeoutMs(isQuick))
       const queue = new JobQueue(MEASURE_CONCURRENCY)
       const stored = await findStoredVolumes(storage, storage.serf.local().ip, signal)
@@ -130,7 +130,7 @@ export class DataReports {
    * Runs `search`, or joins the search that is already running for `key`, so that a member can't start
    * many searches at once.
    */
-  #shareSearch<T>(key: string, search: () => Promise<T>): Promise<T> {
+  #startOrJoinSearch<T>(key: string, search: () => Promise<T>): Promise<T> {
     if (!this.#searches.has(key))
       this.#searches.set(
         key,

@@ -10,7 +10,7 @@ import {
   sumOf,
 } from '../../../base/tools/index.ts'
 import { getApplicationPrefix } from '../../../cluster/tags/index.ts'
-import { findScopes, readScopePids } from '../../../host/supervisor/index.ts'
+import { findSystemdScopes, readScopePids } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
 import { AppDirectory, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import { measureDeletedFiles } from './deleted-files.ts'
@@ -136,7 +136,7 @@ export class DiskWatch {
     const ofServices = this.#services().flatMap(({ spec, pid }) =>
       spec.application === application && pid !== undefined ? listProcessTree(pid) : [],
     )
-    return [...new Set([...ofServices, ...findScopes({ application }).flatMap(readScopePids)])]
+    return [...new Set([...ofServices, ...findSystemdScopes({ application }).flatMap(readScopePids)])]
   }
 
   /**

@@ -33,7 +33,7 @@ import {
   serviceOfReplica,
 } from '../declared-paths.ts'
 import { listReplicaContainers, type ApplicationStorage } from './application-storage.ts'
-import { readCompleteReleases } from './application-files.ts'
+import { readReleasesOfCompletedDeploys } from './application-files.ts'
 
 /**
  * Limits how many cache and temporary files are checked to see if they are really SQLite databases. The
@@ -108,7 +108,7 @@ export function findLastLayer(storage: ApplicationStorage): string | undefined {
   const paths = applicationPaths(storage.stateDir, storage.application)
   const id = findLastRelease(storage)?.writableLayer
   if (id === undefined || !existsSync(paths.layer(id))) return undefined
-  if (readCompleteReleases(storage.stateDir, storage.application)[0]?.origin)
+  if (readReleasesOfCompletedDeploys(storage.stateDir, storage.application)[0]?.origin)
     return realpathSync(paths.layer(id))
   // The application was removed, so the symlink `layers/ID` may already point to a new layer. Instead
   // of following it, find the newest `layers/ID.TIMESTAMP` directory whose deploy was completed.
@@ -133,7 +133,7 @@ export function listLayerDirectories(layer: string) {
 }
 
 /** Adds the `ephemeral` paths of the release that ran in a layer to the given paths. */
-export function withLayerPaths(
+export function withReleaseEphemeralPaths(
   release: Release | undefined,
   { kept, ephemeral } = NO_PATHS,
 ): NamedPaths {
@@ -154,10 +154,10 @@ export async function findLayerData(
   release: Release | undefined,
   declaredPaths = NO_PATHS,
 ): Promise<WrittenGroup[]> {
-  const named = withLayerPaths(release, declaredPaths)
+  const named = withReleaseEphemeralPaths(release, declaredPaths)
   const directories = listLayerDirectories(layer)
   const isReleased = createReleaseFileMatcher(layer)
-  const chooseDirectory = createDirectoryChooser(`${layer}/lower`)
+  const chooseDirectory = createDataDirectoryChooser(`${layer}/lower`)
   // A directory can contain millions of files, so only remember its most important file and its total
   // size.
   const dataDirectories = new Map<string, { best: { example: string; bytes: number }; bytes: number }>()
@@ -212,7 +212,9 @@ export async function findLayerData(
 
 /** Returns the most recent release that had services and whose deploy completed. */
 export function findLastRelease(storage: ApplicationStorage): Release | undefined {
-  return readCompleteReleases(storage.stateDir, storage.application).find(release => release?.origin)
+  return readReleasesOfCompletedDeploys(storage.stateDir, storage.application).find(
+    release => release?.origin,
+  )
 }
 
 /**
@@ -240,7 +242,7 @@ export function createReleaseFileMatcher(layer: string): (entry: FileEntry) => b
  * picks the outermost directory that is empty in the release, or else the file's own directory if that
  * contains no code.
  */
-function createDirectoryChooser(tree: string) {
+function createDataDirectoryChooser(tree: string) {
   const contentCache = new Map<string, 'empty' | 'files' | 'code'>()
   const classifyContent = (directory: string): 'empty' | 'files' | 'code' => {
     if (!statInTree(tree, directory)?.isDirectory()) return 'empty'

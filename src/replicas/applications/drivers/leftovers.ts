@@ -36,7 +36,11 @@ export function killLeftoverProcesses(userName: string, layers: readonly string[
     return above !== undefined && (above.uid === 0 || isWaitedFor(above, depth + 1))
   }
   for (const [pid, credentials] of all)
-    if (isInLayer(credentials, user) && !kept.includes(credentials.gid) && !isWaitedFor(credentials))
+    if (
+      runsInWritableLayer(credentials, user) &&
+      !kept.includes(credentials.gid) &&
+      !isWaitedFor(credentials)
+    )
       kill(pid)
 }
 
@@ -46,7 +50,7 @@ export function killLeftoverProcesses(userName: string, layers: readonly string[
  * @returns false if there were no processes to kill
  */
 export function killProcessesInLayers(uid: number): boolean {
-  const layerProcesses = [...readAllProcesses()].filter(([, found]) => isInLayer(found, uid))
+  const layerProcesses = [...readAllProcesses()].filter(([, found]) => runsInWritableLayer(found, uid))
   for (const [pid] of layerProcesses) kill(pid)
   return layerProcesses.length > 0
 }
@@ -55,7 +59,7 @@ export function killProcessesInLayers(uid: number): boolean {
  * Returns true if a process runs as `user` in a writable layer, which its group ID shows. The user ID
  * alone isn't enough, because a process in a container can have the same user ID.
  */
-function isInLayer({ uid, gid }: Credentials, user: number): boolean {
+function runsInWritableLayer({ uid, gid }: Credentials, user: number): boolean {
   return uid === user && gid >= LAYER_GIDS.first && gid <= LAYER_GIDS.last
 }
 

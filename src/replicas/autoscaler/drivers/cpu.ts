@@ -76,7 +76,9 @@ export function readCpuLimit(
 export function readBacklog(pid: number, port: number): number {
   const hexPort = port.toString(16).toUpperCase().padStart(4, '0')
   const listener = new RegExp(`^ *\\d+: \\w+:${hexPort} \\S+ 0A \\w+:(\\w+) `, 'gm')
-  const tables = ['tcp', 'tcp6'].map(name => readListeners(`/proc/${pid}/net/${name}`)).join('\n')
+  const tables = ['tcp', 'tcp6']
+    .map(name => readListeningSocketRows(`/proc/${pid}/net/${name}`))
+    .join('\n')
   return [...tables.matchAll(listener)].reduce(
     (sum, [, hex = '0']) => sum + Number.parseInt(hex, 16),
     0,
@@ -101,7 +103,7 @@ function readCpuCgroup(pid: number | 'self'): string | undefined {
  * Reads the listening sockets at the start of a socket table. Stops at the first connection, because a
  * host can have 100,000 connections.
  */
-function readListeners(path: string): string {
+function readListeningSocketRows(path: string): string {
   return readOrFallback('', () => {
     const file = openSync(path, 'r')
     try {

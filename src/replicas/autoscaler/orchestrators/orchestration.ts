@@ -40,7 +40,7 @@ interface OrchestrationDeps {
   readonly serf: Pick<Serf, 'members' | 'local'>
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly eventLog: Pick<EventLog, 'append'>
-  readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseTo'>
+  readonly scaling: Pick<Scaling, 'demands' | 'onChange' | 'raiseReplicasTo'>
   readonly overrides: Pick<Overrides, 'get' | 'onChange'>
   /** Returns the active settings of the load balancer's pools. */
   readonly pools: () => Readonly<Record<string, { readonly scale: PoolScale | null }>>
@@ -92,7 +92,7 @@ export class Orchestration {
     this.#deps = deps
     this.#startMs = deps.clock.nowMs()
     this.#file = new StateFile(deps.path, SavedReplicaCounts)
-    this.#timer = new TickTimer(deps.clock, () => this.#pass())
+    this.#timer = new TickTimer(deps.clock, () => this.#runPass())
   }
 
   /** Reads the saved replica counts, and starts the control loop for the pools. Never throws. */
@@ -132,7 +132,7 @@ export class Orchestration {
     this.#announceCallerState()
   }
 
-  #pass(): void {
+  #runPass(): void {
     const nowMs = this.#deps.clock.nowMs()
     this.#configure(nowMs)
     if (this.#pools.size > 0) {
@@ -145,7 +145,7 @@ export class Orchestration {
   #announceCallerState(): void {
     const nowMs = this.#deps.clock.nowMs()
     const readyPools = [...this.#pools.values()].filter(
-      pool => canCall(pool) && pool.first.isKnown(nowMs),
+      pool => canCallOrchestrator(pool) && pool.first.isKnown(nowMs),
     )
     const entryOf = ({ rank, isCalling }: OrchestratorCaller) => ({ rank, isCalling })
     this.#deps.tags.setEntries(
@@ -198,7 +198,7 @@ export class Orchestration {
     // running for the `down_after` period.
     const isForeign = before === undefined || (replicas > before && replicas > calls.desired)
     if ((isForeign || autoscaler !== undefined) && overrides.get(name) === undefined)
-      scaling.raiseTo(name, replicas)
+      scaling.raiseReplicasTo(name, replicas)
   }
 
   #decide(nowMs: number): void {
@@ -209,11 +209,11 @@ export class Orchestration {
     const numbers = new Map([...this.#saved].filter(([name]) => this.#pools.has(name)))
     for (const pool of this.#pools.values()) {
       const { name, scale, first, calls, orchestrator } = pool
-      if (!canCall(pool) || (orchestrator !== undefined && !first.isKnown(nowMs))) continue
+      if (!canCallOrchestrator(pool) || (orchestrator !== undefined && !first.isKnown(nowMs))) continue
       const all = statuses.find(found => found.name === name)?.servers ?? []
       if (!first.isKnown(nowMs)) {
         const living = all.filter(
-          server => isReadyOrDrainedAlive(server) || server.state === 'entering',
+          server => isReadyOrAliveButDrained(server) || server.state === 'entering',
         )
         // Also count the servers that members announce, because a busy load balancer can take a long
         // time to add them to HAProxy.
@@ -222,7 +222,7 @@ export class Orchestration {
         // Raise the desired count to the number of existing replicas, so that they aren't stopped right
         // away. Skip this if that number was set with `muster scale`, because it then says nothing
         // about the traffic.
-        if (overrides.get(name) === undefined) scaling.raiseTo(name, first.number)
+        if (overrides.get(name) === undefined) scaling.raiseReplicasTo(name, first.number)
         continue
       }
       const localWanted = scaling.demands().find(demand => demand.pool === name)?.wanted ?? first.number
@@ -237,7 +237,7 @@ export class Orchestration {
       numbers.set(name, desired)
       const view = {
         desired,
-        servers: all.filter(isReadyOrDrainedAlive).length,
+        servers: all.filter(isReadyOrAliveButDrained).length,
         others: listOrchestratorCallers(others, name),
       }
       const orchestratorState = orchestrator?.state && {
@@ -245,12 +245,12 @@ export class Orchestration {
         isHeld: orchestrator.isHeld,
       }
       if (calls.decideWhetherToCall({ ...view, orchestrator: orchestratorState }, nowMs))
-        this.#startCall(pool, desired, view.servers)
+        this.#startOrchestratorCall(pool, desired, view.servers)
     }
-    this.#save(numbers)
+    this.#saveReplicaCounts(numbers)
   }
 
-  #startCall(pool: Pool, replicas: number, servers: number): void {
+  #startOrchestratorCall(pool: Pool, replicas: number, servers: number): void {
     const abort = new AbortController()
     const ended = this.#callOrchestrator(pool, replicas, servers, abort).finally(() =>
       this.#running.delete(abort),
@@ -298,7 +298,7 @@ export class Orchestration {
     else log.warn({ ...about, problem }, `${failed}; the running servers stay in rotation`)
   }
 
-  #save(numbers: Map<string, number>): void {
+  #saveReplicaCounts(numbers: Map<string, number>): void {
     if (isDeepStrictEqual(numbers, this.#saved)) return
     this.#saved = numbers
     this.#written = this.#file.write(Object.fromEntries(numbers)).catch((failure: unknown) => {
@@ -310,7 +310,7 @@ export class Orchestration {
   }
 }
 
-function canCall({ scale, orchestrator }: Pool): boolean {
+function canCallOrchestrator({ scale, orchestrator }: Pool): boolean {
   return scale.command !== undefined || orchestrator?.state !== undefined
 }
 
@@ -322,6 +322,6 @@ function readWantedReplicas(member: SerfMember, pool: string): number {
  * Returns true if the server is ready, or alive but drained. A drained server counts because calling
  * the orchestrator wouldn't replace it.
  */
-function isReadyOrDrainedAlive({ state, liveness }: ServerStatus): boolean {
+function isReadyOrAliveButDrained({ state, liveness }: ServerStatus): boolean {
   return state === 'ready' || (state === 'drain' && liveness === 'alive')
 }

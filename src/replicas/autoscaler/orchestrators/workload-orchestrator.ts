@@ -67,7 +67,7 @@ export class WorkloadOrchestrator implements Orchestrator {
   refreshIfDue(): void {
     if (this.#clock.nowMs() < this.#nextReadAtMs) return
     this.#nextReadAtMs = Number.POSITIVE_INFINITY
-    void this.#refresh().finally(() => {
+    void this.#refreshState().finally(() => {
       this.#nextReadAtMs = this.#clock.nowMs() + READ_INTERVAL_MS
     })
   }
@@ -116,7 +116,7 @@ export class WorkloadOrchestrator implements Orchestrator {
     this.#abort.abort()
   }
 
-  async #refresh(): Promise<void> {
+  async #refreshState(): Promise<void> {
     const calls = this.#calls
     try {
       const state = await this.workload.observe(this.#abort.signal)

@@ -32,7 +32,7 @@ import {
 import type { Release, Volume } from '../../applications/schema.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { originalIdOf, shortIdOf } from '../listing.ts'
-import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isDue, isLate, SKEW_MS_MAX } from '../rules.ts'
+import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isTaskDue, isBackupLate, SKEW_MS_MAX } from '../rules.ts'
 import { type BackupSettings, Snapshot } from '../schema.ts'
 import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
 import { DataWatch } from './data-watch.ts'
@@ -164,10 +164,10 @@ export class Backups {
     const warnings = [...watch.alerts(), ...this.#listTamperingAlerts(entry)].map(alert =>
       alertText(renderAlertTexts(findAlertType(alert), { ...alert, node })),
     )
-    const isWatching = this.#watching === application || this.#isInspectionDue(entry)
+    const isWatching = this.#watching === application || this.#isVolumeInspectionDue(entry)
     const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
     return {
-      snapshots: repository.listAll(storage.volumes, ip),
+      snapshots: repository.listAllSnapshots(storage.volumes, ip),
       problems,
       warnings: warnings.slice(0, 100),
       dataOutside: watch.getUndeclaredDataState(),
@@ -213,7 +213,7 @@ export class Backups {
    * @throws NotFoundError if the application was never deployed on this host
    * @throws RefusedError if the token doesn't match the backup password
    */
-  readPiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
+  readRepositoryFilePiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
     const { repository, settings } = this.#requireEntry(application)
     if (
       !settings ||
@@ -225,7 +225,7 @@ export class Backups {
 
   /** Lists the volumes of all applications, on all hosts. */
   volumes(): VolumeReport[] {
-    this.#refresh()
+    this.#refreshEntries()
     return [...this.#entries].flatMap(([application, { volumes = [] }]) =>
       volumes.map(volume => ({
         application,
@@ -241,7 +241,7 @@ export class Backups {
   alerts(): BackupAlert[] {
     const all = [...this.#entries.values()].flatMap(entry => [
       ...this.#listFailureAlerts(entry),
-      ...this.#listLateAlerts(entry),
+      ...this.#listLateBackupAlerts(entry),
       ...this.#listSilentHostAlerts(entry),
       ...this.#listTamperingAlerts(entry),
       ...entry.watch.alerts(),
@@ -264,7 +264,7 @@ export class Backups {
     }
   }
 
-  *#listLateAlerts({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
+  *#listLateBackupAlerts({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
     const { clock } = this.#deps
     const { application, catalog } = repository
     if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
@@ -277,7 +277,7 @@ export class Backups {
           atMs: this.#findLastCopyMs(application, volume, 'pull'),
         })
       for (const copy of copies)
-        if (isLate(copy.atMs ?? sinceMs, intervalMs, catalog.runs[name], clock.wallMs()))
+        if (isBackupLate(copy.atMs ?? sinceMs, intervalMs, catalog.runs[name], clock.wallMs()))
           yield { code: 'backup-late', application, volume: volume.name, ...copy }
     }
   }
@@ -311,8 +311,8 @@ export class Backups {
 
   #pass(): void {
     const { applications, clock, log } = this.#deps
-    this.#refresh()
-    this.#startNextInspection()
+    this.#refreshEntries()
+    this.#startNextVolumeInspection()
     // Don't take snapshots during a deploy, because the deploy may run a migration or stop the
     // database.
     const mayRun = (entry: Entry, { kind }: Task) =>
@@ -340,7 +340,7 @@ export class Backups {
     )
     if (next === undefined) return this.#locked.clear()
     const abort = new AbortController()
-    const ended = this.#run(next.entry, next.task, abort.signal)
+    const ended = this.#runTask(next.entry, next.task, abort.signal)
       .catch((failure: unknown) => {
         this.#locked.add(next.entry)
         log.debug({ reason: messageOf(failure) }, 'cannot record that a backup finished')
@@ -352,9 +352,9 @@ export class Backups {
     this.#running.set(next.entry.repository, { ...next, startMs: clock.nowMs(), abort, ended })
   }
 
-  #startNextInspection(): void {
+  #startNextVolumeInspection(): void {
     const { log } = this.#deps
-    const entry = [...this.#entries.values()].find(each => this.#isInspectionDue(each))
+    const entry = [...this.#entries.values()].find(each => this.#isVolumeInspectionDue(each))
     if (entry === undefined || this.#watching !== undefined) return
     const { application } = entry.storage
     this.#watching = application
@@ -366,7 +366,7 @@ export class Backups {
       .then(() => (this.#watching = undefined))
   }
 
-  #isInspectionDue({ watch, storage }: Entry): boolean {
+  #isVolumeInspectionDue({ watch, storage }: Entry): boolean {
     const { clock, applications, supervisor } = this.#deps
     if (this.#isStopped || applications.reportOf(storage.application).lease) return false
     const cannotStart = supervisor
@@ -375,7 +375,7 @@ export class Backups {
         ({ spec, reason }) =>
           spec.application === storage.application && reason?.code === 'not-started',
       )
-    return watch.isDue(clock.nowMs(), cannotStart)
+    return watch.isInspectionDue(clock.nowMs(), cannotStart)
   }
 
   #isDue(
@@ -385,18 +385,18 @@ export class Backups {
     const last = catalog.runs[name]
     const nowMs = this.#deps.clock.wallMs()
     if (kind === 'pull' && !this.#findLiveNode(volume?.ip)) return false
-    if (volume === undefined || last?.failures) return isDue(last, intervalMs, nowMs)
+    if (volume === undefined || last?.failures) return isTaskDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
         ? !untilMs()
         : (untilMs() ?? 0) < (this.#findLastCopyMs(application, volume, 'snapshot') ?? 0)
     return (
-      isDue(last, intervalMs, nowMs) ||
+      isTaskDue(last, intervalMs, nowMs) ||
       (isBehind && nowMs > (last?.startMs ?? 0) + COPY_INTERVAL_MS_MIN)
     )
   }
 
-  async #run(entry: Entry, task: Task, signal: AbortSignal): Promise<void> {
+  async #runTask(entry: Entry, task: Task, signal: AbortSignal): Promise<void> {
     const { repository, wanted } = entry
     const { application, catalog } = repository
     using lock = await repository.tryLock()
@@ -434,7 +434,7 @@ export class Backups {
     }
   }
 
-  #refresh(): void {
+  #refreshEntries(): void {
     for (const report of this.#deps.applications.reports()) {
       const previous = this.#entries.get(report.name)
       const repository = previous?.repository ?? new Repository(this.#deps.stateDir, report.name)
@@ -443,7 +443,7 @@ export class Backups {
         report.isFenced,
         readModifiedMs(repository.paths.settings),
       ].join()
-      repository.dropDeletedFromCatalog()
+      repository.dropDeletedSnapshotsFromCatalog()
       if (previous?.stamp !== stamp)
         this.#entries.set(report.name, { ...this.#buildEntry(report, repository, previous), stamp })
     }
@@ -497,7 +497,7 @@ export class Backups {
   }
 
   #requireEntry(application: string): Entry {
-    this.#refresh()
+    this.#refreshEntries()
     const entry = this.#entries.get(application)
     if (entry === undefined) throw new NotFoundError('that application was never deployed here')
     return entry

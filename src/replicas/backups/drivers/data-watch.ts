@@ -88,7 +88,7 @@ export class DataWatch {
    * @param cannotStart True if a service can't start. The inspection is then due sooner, because a lost
    *   volume may be the cause.
    */
-  isDue(nowMs: number, cannotStart = false): boolean {
+  isInspectionDue(nowMs: number, cannotStart = false): boolean {
     return (
       nowMs >= this.#inspectAtMs - (cannotStart ? INSPECT_INTERVAL_MS - URGENT_INSPECT_INTERVAL_MS : 0)
     )
@@ -169,7 +169,7 @@ export class DataWatch {
 
   #checkSnapshotSize(): BackupAlert[] {
     const { application, stateDir, volumes } = this.#storage
-    const all = this.#repository.listAll(volumes, this.#ip)
+    const all = this.#repository.listAllSnapshots(volumes, this.#ip)
     const bytes = sumOf(
       all.filter(({ isPinned, reason }) => isPinned || reason),
       'bytes',

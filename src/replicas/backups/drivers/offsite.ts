@@ -40,7 +40,7 @@ export class Offsite {
   async upload(snapshot: Snapshot, signal: AbortSignal): Promise<void> {
     const stored = await this.#list(signal)
     if (stored.some(each => originalIdOf(each) === snapshot.id)) return
-    await this.#run(['copy', snapshot.id], signal)
+    await this.#runResticCommand(['copy', snapshot.id], signal)
     this.#repository.catalog.offsite?.expected.unshift({ ...snapshot, original: snapshot.id })
   }
 
@@ -51,13 +51,14 @@ export class Offsite {
     )
     // A failed deletion is just a warning, because the bucket may be append-only (the safest setup).
     if (expired.length > 0)
-      await this.#run(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(failure =>
-        this.#deps.log.warn(
-          { application: this.#repository.application, reason: messageOf(failure) },
-          'cannot delete old snapshots in backup.repository',
-        ),
+      await this.#runResticCommand(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(
+        failure =>
+          this.#deps.log.warn(
+            { application: this.#repository.application, reason: messageOf(failure) },
+            'cannot delete old snapshots in backup.repository',
+          ),
       )
-    await this.#run(['check'], signal)
+    await this.#runResticCommand(['check'], signal)
   }
 
   /**
@@ -86,7 +87,7 @@ export class Offsite {
     return stored
   }
 
-  async #run(args: readonly string[], signal: AbortSignal): Promise<void> {
+  async #runResticCommand(args: readonly string[], signal: AbortSignal): Promise<void> {
     const { repository, password } = this.#repository.location
     const TMPDIR = this.#repository.makeWorkDirectory()
     const env = { RESTIC_FROM_REPOSITORY: repository, RESTIC_FROM_PASSWORD: password, TMPDIR }

@@ -44,7 +44,7 @@ export class Repository {
     const saved = readJson(this.paths.catalog, Catalog)
     this.#isListed = saved !== undefined
     this.catalog = saved ?? { snapshots: [], runs: {}, bytes: 0 }
-    this.dropDeletedFromCatalog()
+    this.dropDeletedSnapshotsFromCatalog()
   }
 
   /** The repository's password, or undefined if no deploy has written it yet. */
@@ -97,7 +97,7 @@ export class Repository {
   }
 
   /** Removes snapshots from the catalog if the operator has deleted them from the repository. */
-  dropDeletedFromCatalog(): void {
+  dropDeletedSnapshotsFromCatalog(): void {
     if (this.catalog.snapshots.length === 0) return
     if (!existsSync(this.paths.repository)) Object.assign(this.catalog, { runs: {}, bytes: 0 })
     const ids = new Set(this.#readSnapshotIds())
@@ -126,7 +126,7 @@ export class Repository {
    * stored as directories.
    * @param ip This host's address.
    */
-  listAll(volumes: Volumes, ip: string): Snapshot[] {
+  listAllSnapshots(volumes: Volumes, ip: string): Snapshot[] {
     const directories = volumes.snapshots.list().map((directory): Snapshot => {
       const { removal: _, ...each } = directory
       const times = { untilMs: each.atMs, storedMs: each.atMs }

@@ -5,12 +5,12 @@ import { assert, BASH } from '../../../base/tools/index.ts'
 import {
   type AppDirectory,
   type Container,
-  copySpecialFiles,
+  copySqliteAndSparseFiles,
   buildDatabaseCommand,
   supportsSqlDump,
   listFiles,
   type Volumes,
-  whilePaused,
+  withContainerPaused,
 } from '../../../host/volumes/index.ts'
 import type { Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
@@ -101,7 +101,7 @@ export async function takeSnapshot(
   }
   // Copy once before pausing the database, so that only later changes are copied during the pause.
   await copyFiles(...LOW_PRIORITY)
-  await repository.add(snapshot, () => whilePaused(container, copyFiles))
+  await repository.add(snapshot, () => withContainerPaused(container, copyFiles))
 }
 
 /**
@@ -110,7 +110,7 @@ export async function takeSnapshot(
  * as a pattern.
  * @param path The path's bytes as a Latin-1 string. The result uses the same encoding.
  */
-export function toLiteralPattern(path: string): string {
+export function toExactExcludePattern(path: string): string {
   const allButNewline = Buffer.from('\x01-\x09\x0b-\u{10ffff}').toString('latin1')
   const escaped = path
     .replace(/[[\]*?\\]/g, '\\$&')
@@ -132,8 +132,8 @@ async function backUpFiles(
   await repository.create(signal)
   await using copies = await volumes.snapshots.createTemporaryDirectory()
   await using temporary = await volumes.snapshots.createTemporaryDirectory()
-  const replaced = await copySpecialFiles(directory, copies.directory, signal)
-  const patterns = replaced.map(path => `${toLiteralPattern(`/files${path.slice(1)}`)}\n`)
+  const replaced = await copySqliteAndSparseFiles(directory, copies.directory, signal)
+  const patterns = replaced.map(path => `${toExactExcludePattern(`/files${path.slice(1)}`)}\n`)
   await runResticConfined(repository.location, ['sh', '-c', BACK_UP_FILES, 'restic', ...command], {
     temporary: temporary.directory,
     read: { '/files': directory, '/copies': copies.directory },

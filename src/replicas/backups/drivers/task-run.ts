@@ -9,7 +9,7 @@ import {
   findExpiredSnapshots,
   computeMinFreeBytes,
   type Store,
-  pruneToBudget,
+  pruneToDiskBudget,
   DEFAULT_RETENTION,
 } from '../retention.ts'
 import type { Problem, Snapshot } from '../schema.ts'
@@ -138,14 +138,14 @@ export class TaskRun {
   async #applyRetention(): Promise<void> {
     const repository = this.#repository
     await repository.measureSize()
-    const expired = findExpiredSnapshots(DEFAULT_RETENTION, readStore(repository).snapshots)
+    const expired = findExpiredSnapshots(DEFAULT_RETENTION, getSizeAndSnapshots(repository).snapshots)
     if (expired.length >= EXPIRED_MIN) await this.#forget(expired)
-    const others = this.#all.filter(each => each !== repository).map(readStore)
+    const others = this.#all.filter(each => each !== repository).map(getSizeAndSnapshots)
     const own = {
-      read: () => readStore(repository),
+      read: () => getSizeAndSnapshots(repository),
       forget: (all: readonly Snapshot[]) => this.#forget(all),
     }
-    await pruneToBudget(own, others, this.#readDiskSpace().totalBytes)
+    await pruneToDiskBudget(own, others, this.#readDiskSpace().totalBytes)
   }
 
   #forget(snapshots: readonly Snapshot[]): Promise<void> {
@@ -162,7 +162,7 @@ export class TaskRun {
   }
 }
 
-function readStore(repository: Repository): Store {
+function getSizeAndSnapshots(repository: Repository): Store {
   const { bytes, snapshots } = repository.catalog
   return { bytes, snapshots: repository.withPins(snapshots) }
 }

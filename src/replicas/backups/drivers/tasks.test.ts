@@ -11,7 +11,7 @@ import { eventually, until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { deferred, run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { AppDirectory, Volumes } from '../../../host/volumes/index.ts'
-import { mergeCopies } from '../listing.ts'
+import { mergeSnapshotCopies } from '../listing.ts'
 import { DAY_MS } from '../rules.ts'
 import { Backups } from './backups.ts'
 import { pullSnapshot, readPiece } from './pull.ts'
@@ -171,7 +171,9 @@ test('a snapshot taken while the clock was a year ahead raises an alert, and lat
   expect(await readAlerts(stateDir)).toEqual(['backup-in-future'])
   rmSync(repository.paths.catalog)
   const snapshots = await new Repository(stateDir, 'wiki').list(signal)
-  const listed = mergeCopies([{ host: 'a', isOffsite: false, snapshots: snapshots.toReversed() }])
+  const listed = mergeSnapshotCopies([
+    { host: 'a', isOffsite: false, snapshots: snapshots.toReversed() },
+  ])
   expect(listed.map(({ sequence }) => sequence)).toEqual([2, 1])
   await restore(listed[0])
   expect(sh('cat out/files/page')).toBe('later')

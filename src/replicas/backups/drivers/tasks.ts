@@ -5,7 +5,7 @@ import { supportsSqlDump } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
 import {
   type ApplicationStorage,
-  findRunningServer,
+  findRunningDatabaseContainer,
   findDatabaseServer,
 } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
@@ -14,7 +14,7 @@ import {
   FAILURES_MIN,
   resolveBackupIntervalMs,
   isBackedUp,
-  isLate,
+  isBackupLate,
   findLatestBackup,
 } from '../rules.ts'
 import type { BackupSettings, Location, Run } from '../schema.ts'
@@ -108,7 +108,7 @@ export class Tasks {
       run,
     })
     const upload = (volume: Volume, to: Location): Task => {
-      const task = copy('upload', volume, context => this.#upload(volume, to, context))
+      const task = copy('upload', volume, context => this.#uploadLatestBackup(volume, to, context))
       const { catalog } = this.#repository
       const untilMs = () =>
         catalog.snapshots.find(
@@ -168,7 +168,7 @@ export class Tasks {
       return digest
     }
     extendTimeout(bytes)
-    const container = await findRunningServer(storage, volume.name)
+    const container = await findRunningDatabaseContainer(storage, volume.name)
     if (method !== 'files' && container === undefined) throw new Error('its database is not running')
     // A dump normally aborts as soon as it blocks one of the application's queries. Once dumps keep
     // failing and the backup is late, let the dump run anyway, so that an application that locks a
@@ -177,7 +177,7 @@ export class Tasks {
     const yields =
       !keepsFailing ||
       (latest !== undefined &&
-        !isLate(latest.untilMs, resolveBackupIntervalMs(method, settings), last, nowMs))
+        !isBackupLate(latest.untilMs, resolveBackupIntervalMs(method, settings), last, nowMs))
     const { name, generation } = volume
     const snapshot = {
       volume: name,
@@ -248,7 +248,7 @@ export class Tasks {
     )
   }
 
-  async #upload(volume: Volume, location: Location, { signal, extendTimeout }: RunContext) {
+  async #uploadLatestBackup(volume: Volume, location: Location, { signal, extendTimeout }: RunContext) {
     const latest = this.#findLatestBackup(volume)
     if (latest === undefined) return undefined
     extendTimeout(latest.bytes)

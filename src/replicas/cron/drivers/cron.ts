@@ -37,11 +37,11 @@ import {
   decideRun,
   type Decision,
   findNextRunMs,
-  chooseNewerFault,
+  chooseLatestFailure,
   findFaultToRaise,
   type Host,
   findLastRun,
-  findRunningHost,
+  findHostWithRunInProgress,
   findRunToPublish,
   UNKNOWN_RESULT,
   type ScheduleView,
@@ -59,7 +59,7 @@ interface CronDeps {
   readonly tags: Pick<NodeTags, 'setEntries'>
   readonly supervisor: Pick<
     Supervisor,
-    'configuredServices' | 'onConfigured' | 'runScheduled' | 'adoptedRuns'
+    'configuredServices' | 'onConfigured' | 'runScheduledService' | 'adoptedRuns'
   >
   readonly applications: Pick<Applications, 'currentReleaseOf' | 'onChange'>
   readonly eventLog: Pick<EventLog, 'append'>
@@ -200,8 +200,8 @@ export class Cron {
   async runNow(service: string, actor: string): Promise<RunReport> {
     const own = this.#localServices.get(service)
     if (own === undefined) throw new NotFoundError(`${this.#deps.node} has no schedule for ${service}`)
-    const runningHost = () => findRunningHost(this.#buildView(service), own.saved)
-    const run = own.starting ? undefined : await this.#start(own, actor, () => !runningHost())
+    const runningHost = () => findHostWithRunInProgress(this.#buildView(service), own.saved)
+    const run = own.starting ? undefined : await this.#startRun(own, actor, () => !runningHost())
     if (run !== undefined) return run
     if (!this.#canRun(own)) throw new RefusedError(`${this.#deps.node} cannot run ${service} now`)
     throw new RefusedError(
@@ -271,7 +271,7 @@ export class Cron {
         this.#republishRunIfNeeded(own)
         const mustWait = !isInCluster && ageMs < MISSED_RUN_WAIT_MS && dueMs < wallMs - ageMs
         if (mustStart && !mustWait)
-          void this.#start(own, 'schedule', () => this.#decide(own).mustStart, dueMs)
+          void this.#startRun(own, 'schedule', () => this.#decide(own).mustStart, dueMs)
       }
       if (turnMs > wallMs) pauseMs = Math.min(pauseMs, turnMs - wallMs)
       pauseMs = Math.min(pauseMs, this.#enforceRunLimits(own))
@@ -305,7 +305,7 @@ export class Cron {
     })
   }
 
-  #start(own: LocalService, actor: string, mayStart: () => boolean, dueMs?: number) {
+  #startRun(own: LocalService, actor: string, mayStart: () => boolean, dueMs?: number) {
     const starting = this.#claimAndRun(own, actor, mayStart, dueMs).finally(() => {
       own.starting = undefined
       this.#schedulePass(PAUSE_MS.min)
@@ -359,7 +359,7 @@ export class Cron {
       reason,
     })
     try {
-      const command = supervisor.runScheduled({ ...spec, envFiles: readEnvFiles(spec) })
+      const command = supervisor.runScheduledService({ ...spec, envFiles: readEnvFiles(spec) })
       if (command === undefined) throw new Error('the agent was stopping')
       this.#watchRun(own, command, 0, actor)
     } catch (failure) {
@@ -415,7 +415,7 @@ export class Cron {
       end.code === 'run-done'
         ? { ...running, state: 'done', endMs, successMs: wallMs }
         : { ...running, state: 'failed', endMs, exitStatus, result }
-    const failure = chooseNewerFault(undefined, ended)
+    const failure = chooseLatestFailure(undefined, ended)
     const fault = failure && { ...failure, line: line && shorten(line, LINE_LENGTH_MAX) }
     own.run = undefined
     own.saved = { ...own.saved, running: undefined, release: undefined, ended, fault }

@@ -71,7 +71,7 @@ export async function runScenario(scenario: Scenario): Promise<Outcome> {
     const entrance = tier.balancers[0] as Machine
     const acts = await performAll({ tier, load, clock, replicas, httpRate, entrance }, scenario)
     await load.stop()
-    load.reconcile(tier.executed())
+    load.reconcileWithLedgers(tier.executed())
     load.recordHeldRequests(tier.held())
     const stats = load.stats()
     expect(listFailureReasons(stats), JSON.stringify(stats.failures)).toEqual([])

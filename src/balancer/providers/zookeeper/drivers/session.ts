@@ -110,9 +110,9 @@ export class Session {
    * Sends the credentials. ZooKeeper accepts any password: a wrong password just grants no permissions.
    * @returns the code of the reply
    */
-  async logIn({ user, password }: Credentials, secret: SecretRecipients): Promise<number> {
+  async logIn({ user, password }: Credentials, secretRecipients: SecretRecipients): Promise<number> {
     const { usesTls } = this.#options.endpoint
-    const problem = usesTls ? undefined : await findUntrustedPeerReason(this.#socket, secret)
+    const problem = usesTls ? undefined : await findUntrustedPeerReason(this.#socket, secretRecipients)
     if (problem !== undefined) this.#end(problem)
     const fields = [XID.auth, OP.auth, 0, 'digest', `${user}:${password}`]
     return await this.#send(XID.auth, fields, RESPONSE_MS_MAX, ({ code }) => code)

@@ -49,7 +49,7 @@ test("a key command that fails on some nodes throws the agent's error with the e
     const record = { Keys: null, Messages: { n2: 'No keyring' }, NumErr: 1, NumNodes: 2, NumResp: 2 }
     send(header(seq, '1/2 nodes reported failure'), record)
   })
-  await expect(client.keys('install', 'AAAA')).rejects.toMatchObject({
+  await expect(client.runKeyOperation('install', 'AAAA')).rejects.toMatchObject({
     message: '1/2 nodes reported failure',
     code: 'RPC_REFUSED',
     response: { keys: {}, messages: { n2: 'No keyring' }, nodes: 2, responses: 2, errors: 1 },
@@ -60,7 +60,7 @@ test('a list of keys says how many nodes have each key', async () => {
   const client = await connectTo((_command, seq, send) =>
     send(header(seq), { Keys: { 'AA==': 300 }, Messages: {}, NumErr: 0, NumNodes: 300, NumResp: 300 }),
   )
-  expect((await client.keys('list')).keys).toEqual({ 'AA==': 300 })
+  expect((await client.runKeyOperation('list')).keys).toEqual({ 'AA==': 300 })
 })
 
 test('a stream delivers events until it is aborted, and the connection stays open', async () => {

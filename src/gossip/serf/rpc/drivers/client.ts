@@ -211,7 +211,7 @@ export class RpcClient implements Disposable {
    * @param key the key in base64; omit it for `list`
    * @throws RpcKeyError if any node reported an error or didn't respond
    */
-  async keys(operation: KeyOperation, key = ''): Promise<KeySummary> {
+  async runKeyOperation(operation: KeyOperation, key = ''): Promise<KeySummary> {
     const command = operation === 'list' ? 'list-keys' : (`${operation}-key` as const)
     const reply = await this.#connection.call(command, { key }) // error replies also have a summary
     if (isAuthError(reply.error)) throw new RpcAuthError(reply.error)

@@ -139,7 +139,7 @@ export class RpcConnection {
     try {
       this.#reader.receive(chunk)
       for (let reply = this.#reader.next(); reply !== undefined; reply = this.#reader.next())
-        this.#handle(reply)
+        this.#handleReply(reply)
     } catch (cause) {
       this.end(
         new RpcProtocolError(`the agent's response is not a valid RPC message: ${messageOf(cause)}`, {
@@ -153,7 +153,7 @@ export class RpcConnection {
    * Passes a reply to the pending call or the feed with the same sequence number. Other replies are
    * ignored, as in Serf's client.
    */
-  #handle(reply: Reply): void {
+  #handleReply(reply: Reply): void {
     const { seq, error, body } = reply
     const call = this.#calls.get(seq)
     if (call === undefined) {

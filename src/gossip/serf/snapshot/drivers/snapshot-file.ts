@@ -145,7 +145,7 @@ export class SnapshotFile {
     try {
       const content = await readFile(this.#path)
       const text = textFromBytes(content)
-      if (Snapshot.isForeign(text)) return await this.#moveAside('it is not a Serf snapshot file')
+      if (Snapshot.isUnrelatedFile(text)) return await this.#moveAside('it is not a Serf snapshot file')
       const invalid = this.snapshot.replay(text)
       if (invalid > 0)
         this.#deps.log.warn(

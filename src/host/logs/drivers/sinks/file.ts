@@ -84,9 +84,9 @@ async function appendIfItFits(lines: Buffer, { path, max_bytes }: Settings): Pro
       throw new Error(
         `${path} belongs to another user; remove it, or change its owner to the agent's user`,
       )
-    const size = await endWithWholeLine(file, stats.size, lines)
+    const size = await repairPartialLastLine(file, stats.size, lines)
     if (size > 0 && size + lines.length > max_bytes) return false
-    await appendAll(file, lines, size)
+    await appendAllOrNothing(file, lines, size)
     return true
   } finally {
     await file.close()
@@ -112,9 +112,9 @@ async function openLog(path: string): Promise<FileHandle> {
  * added to it.
  * @returns the file's new size
  */
-async function endWithWholeLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
-  if (size === 0 || (await readEnd(file, size, 1))[0] === NEWLINE) return size
-  const end = await readEnd(file, size, LINE_BYTES_MAX)
+async function repairPartialLastLine(file: FileHandle, size: number, lines: Buffer): Promise<number> {
+  if (size === 0 || (await readLastBytes(file, size, 1))[0] === NEWLINE) return size
+  const end = await readLastBytes(file, size, LINE_BYTES_MAX)
   const partialLine = end.subarray(end.lastIndexOf(NEWLINE) + 1)
   if (!normalizeLineStart(lines).startsWith(normalizeLineStart(partialLine))) {
     await file.appendFile('\n')
@@ -132,7 +132,7 @@ function normalizeLineStart(line: Buffer): string {
   return line.toString('latin1', 0, LINE_START_BYTES).replace(/\d/g, '0')
 }
 
-async function readEnd(file: FileHandle, size: number, bytesMax: number): Promise<Buffer> {
+async function readLastBytes(file: FileHandle, size: number, bytesMax: number): Promise<Buffer> {
   const length = Math.min(size, bytesMax)
   const { buffer, bytesRead } = await file.read(Buffer.alloc(length), 0, length, size - length)
   return buffer.subarray(0, bytesRead)
@@ -142,7 +142,7 @@ async function readEnd(file: FileHandle, size: number, bytesMax: number): Promis
  * Appends the lines and syncs them to disk, because the caller marks them as shipped afterwards. If the
  * write only partly succeeds, for example on a full disk, the written part is removed.
  */
-async function appendAll(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
+async function appendAllOrNothing(file: FileHandle, lines: Buffer, sizeBefore: number): Promise<void> {
   try {
     await file.appendFile(lines)
     await file.datasync()

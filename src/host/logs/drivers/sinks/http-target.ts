@@ -11,7 +11,7 @@ import {
   HttpClient,
   type HttpRequest,
   readLogin,
-  readTls,
+  readTlsFiles,
   readToken,
   StatusError,
   parseRemoteAddress,
@@ -134,7 +134,7 @@ export class HttpTarget {
    */
   async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
     try {
-      this.#confirm(records, await send(records))
+      this.#markConfirmed(records, await send(records))
     } catch (failure) {
       if (!hasStatus(failure, 413)) throw failure
       if (records.length > 1) {
@@ -142,11 +142,11 @@ export class HttpTarget {
         await this.#writeBatch(records.slice(0, half), send)
         await this.#writeBatch(records.slice(half), send)
       } else if (records.some(({ text }) => text.length <= SHORT_TEXT_LENGTH)) throw failure
-      else this.#confirm(records, { count: 1, reason: failure.message })
+      else this.#markConfirmed(records, { count: 1, reason: failure.message })
     }
   }
 
-  #confirm(records: readonly LogRecord[], rejected: RejectedLines | undefined): void {
+  #markConfirmed(records: readonly LogRecord[], rejected: RejectedLines | undefined): void {
     for (const { id } of records) this.#confirmed.add(id)
     if (rejected === undefined) return
     this.#rejected = { count: rejected.count + (this.#rejected?.count ?? 0), reason: rejected.reason }
@@ -179,7 +179,7 @@ async function readConnectionOptions(settings: Settings): Promise<Connection> {
   return {
     secret: file === undefined ? undefined : { users: SERVER_USERS, file },
     endpoints: [parseRemoteAddress(settings.url, 80, false)],
-    tls: await readTls(settings),
+    tls: await readTlsFiles(settings),
     headers: { ...Object.fromEntries(customHeaders), ...(await readAuthHeader(settings)) },
   }
 }

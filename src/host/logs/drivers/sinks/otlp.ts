@@ -52,7 +52,7 @@ export function otlpSink(
     // because its status is 204.
     if (value === undefined && status === 200 && !/json|protobuf/.test(headers['content-type'] ?? ''))
       throw new Error(`${url}${PATH} returned 200, but not a valid OTLP response`)
-    return countRejected(value, records.length)
+    return extractRejectedLines(value, records.length)
   }
 
   /**
@@ -83,7 +83,7 @@ export function otlpSink(
   }
 }
 
-function countRejected(
+function extractRejectedLines(
   response: z.infer<typeof Response>,
   sentCount: number,
 ): RejectedLines | undefined {

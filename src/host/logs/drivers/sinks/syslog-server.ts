@@ -11,7 +11,7 @@ import {
   messageOf,
   type Timer,
 } from '../../../../base/tools/index.ts'
-import { describeNetworkError, readTls, toTlsOptions } from '../../../../base/outbound/index.ts'
+import { describeNetworkError, readTlsFiles, toTlsOptions } from '../../../../base/outbound/index.ts'
 import type { LogRecord } from '../../record.ts'
 import { RelpError, RelpSession } from '../../relp.ts'
 import type { ShipSettings } from '../../schema.ts'
@@ -81,7 +81,7 @@ async function createSocketFactory(
   settings: Settings,
 ): Promise<() => Socket> {
   if (!usesTls) return () => connect({ host, port })
-  const options = toTlsOptions({ tls: await readTls(settings) })
+  const options = toTlsOptions({ tls: await readTlsFiles(settings) })
   const tls = await import('node:tls')
   try {
     const secureContext = tls.createSecureContext(options)
@@ -147,7 +147,7 @@ class Connection {
   }
 
   async #open(): Promise<void> {
-    await this.#runStep(done =>
+    await this.#runUntilDoneOrFailed(done =>
       this.#socket.once(this.#server.usesTls ? 'secureConnect' : 'connect', done),
     )
     this.#socket.setNoDelay().setKeepAlive(true, KEEPALIVE_MS)
@@ -155,20 +155,20 @@ class Connection {
   }
 
   async #sendFrames(frames: string): Promise<void> {
-    if (frames !== '') await this.#runStep(() => this.#socket.write(frames))
+    if (frames !== '') await this.#runUntilDoneOrFailed(() => this.#socket.write(frames))
   }
 
   async #sendOctetCounted(messages: readonly string[]): Promise<void> {
     const frames = messages.map(message => `${Buffer.byteLength(message)} ${message}`).join('')
-    await this.#runStep(done => this.#socket.write(frames, failure => failure ?? done()))
+    await this.#runUntilDoneOrFailed(done => this.#socket.write(frames, failure => failure ?? done()))
     if (!this.#isNew) return
     let timer: Timer | undefined
-    await this.#runStep(done => {
+    await this.#runUntilDoneOrFailed(done => {
       timer = this.#clock.after(REFUSAL_MS, done)
     }).finally(() => timer?.cancel())
   }
 
-  #runStep(start: (done: () => void) => void): Promise<void> {
+  #runUntilDoneOrFailed(start: (done: () => void) => void): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
     this.#step = deferred()
     start(this.#step.resolve)

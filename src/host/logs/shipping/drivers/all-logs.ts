@@ -8,7 +8,7 @@ import { type PagePart, readPagePart } from '../log-page.ts'
 import {
   formatPositions,
   HISTORY,
-  resolveOffset,
+  resolveResumeOffset,
   parsePositions,
   type Position,
   type Positions,
@@ -66,7 +66,7 @@ export class AllLogs implements LogSource<LogRecord> {
   async read(after: string): Promise<SourcePage<LogRecord>> {
     const before = parsePositions(after)
     const history = sinkReceivesLog(this.#filter, HISTORY)
-      ? await this.#readHistory(before.get(HISTORY))
+      ? await this.#readEventLog(before.get(HISTORY))
       : undefined
     const names = this.#listLogs()
     const positions = new Map([...before].filter(([log]) => log === HISTORY || names.includes(log)))
@@ -131,13 +131,13 @@ export class AllLogs implements LogSource<LogRecord> {
       log =>
         this.#withReader(log, reader => {
           const { generation, begin, end } = reader
-          const offset = Math.max(begin, resolveOffset(generation, confirmed.get(log)))
+          const offset = Math.max(begin, resolveResumeOffset(generation, confirmed.get(log)))
           return {
             bytes: Math.max(0, end - offset),
             ms: offset < end ? wallMs - reader.timeAt(offset) : 0,
             lostBytes: Math.max(
               0,
-              begin - resolveOffset(generation, (this.#readPositions ?? confirmed).get(log)),
+              begin - resolveResumeOffset(generation, (this.#readPositions ?? confirmed).get(log)),
             ),
           }
         }) ?? [],
@@ -180,7 +180,7 @@ export class AllLogs implements LogSource<LogRecord> {
   #measureHistoryBacklog(confirmed: Position | undefined, wallMs: number) {
     if (this.#history === undefined) return { bytes: 0, ms: 0 }
     const { records, next, bytes, more } = this.#history
-    const isConfirmed = resolveOffset(next.generation, confirmed) >= next.offset
+    const isConfirmed = resolveResumeOffset(next.generation, confirmed) >= next.offset
     if (isConfirmed && !more) return { bytes: 0, ms: 0 }
     const { atMs = wallMs } = records.at(isConfirmed ? -1 : 0) ?? {}
     return { bytes: bytes + this.#host.eventLog.bytesAfter(next.offset), ms: wallMs - atMs }
@@ -199,7 +199,7 @@ export class AllLogs implements LogSource<LogRecord> {
     }
   }
 
-  async #readHistory(after: Position | undefined): Promise<PagePart | undefined> {
+  async #readEventLog(after: Position | undefined): Promise<PagePart | undefined> {
     const { eventLog } = this.#host
     const { lastIndex } = eventLog
     const nowMs = this.#deps.clock.nowMs()
@@ -209,7 +209,7 @@ export class AllLogs implements LogSource<LogRecord> {
       return undefined
     const generation = this.#files.ensureEventLogGeneration(this.#deps.random)
     if (generation === undefined) return undefined
-    const index = resolveOffset(generation, after)
+    const index = resolveResumeOffset(generation, after)
     const page = await eventLog.read({ after: index, limit: 1_000 })
     const factory = new RecordFactory(this.#host, HISTORY, generation)
     const records: LogRecord[] = []

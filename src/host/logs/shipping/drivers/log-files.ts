@@ -14,7 +14,7 @@ import { type KeptLines, LogTail } from '../../drivers/log-tail.ts'
 import { listLogNames } from '../../drivers/logs.ts'
 import type { OwnLog } from '../host-logs.ts'
 import { AGENT_LOG } from '../positions.ts'
-import { formatOwnLine } from '../records.ts'
+import { formatAgentLogLine } from '../records.ts'
 
 const OWN_LOG_BYTES_MAX = 4 * 2 ** 20
 
@@ -109,7 +109,7 @@ export class OwnLogFile implements Disposable {
     this.#fd = openSync(path, 'a')
     this.#stopListening = log.onOwnLine?.(line => {
       try {
-        writeSync(this.#fd, formatOwnLine(line))
+        writeSync(this.#fd, formatAgentLogLine(line))
       } catch {
         // The disk is full. Don't log a warning, because it would end up here again. The line is still
         // on standard error.

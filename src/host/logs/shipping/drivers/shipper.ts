@@ -3,7 +3,7 @@ import { type Deps, JobQueue, messageOf } from '../../../../base/tools/index.ts'
 import type { KeptLines } from '../../drivers/log-tail.ts'
 import type { SinkStatus } from '../../record.ts'
 import type { HostLogs, OwnLog } from '../host-logs.ts'
-import { AGENT_LOG, resolveOffset } from '../positions.ts'
+import { AGENT_LOG, resolveResumeOffset } from '../positions.ts'
 import {
   type ShippingSettings,
   SINK_NAMES,
@@ -46,7 +46,7 @@ export class Shipper {
     const log = this.#files.nameOf(path)
     const copies = [...this.#copies.values()].filter(copy => copy.receivesLog(log))
     if (this.#settings === undefined || copies.length === 0) return undefined
-    const offsets = copies.map(copy => resolveOffset(generation, copy.positions.get(log)))
+    const offsets = copies.map(copy => resolveResumeOffset(generation, copy.positions.get(log)))
     return {
       from: Math.min(...offsets),
       shippedEnd: Math.max(...offsets),

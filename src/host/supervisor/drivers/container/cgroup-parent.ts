@@ -1,7 +1,7 @@
 import * as z from 'zod'
 import type { DockerClient } from '../../../../base/docker/index.ts'
 import type { ServiceSpec } from '../../spec.ts'
-import { hasSlices, toSliceName } from '../process/slices.ts'
+import { canCreateSystemdScopes, toSliceName } from '../process/slices.ts'
 
 const Info = z.object({ CgroupDriver: z.string().optional() })
 
@@ -15,7 +15,7 @@ export async function readCgroupParent(
   { application, image }: ServiceSpec,
   docker: DockerClient,
 ): Promise<string | undefined> {
-  if (application === undefined || image === undefined || !hasSlices()) return undefined
+  if (application === undefined || image === undefined || !canCreateSystemdScopes()) return undefined
   const { CgroupDriver } = await docker.requestJson('GET', '/info', Info)
   return CgroupDriver === 'systemd' ? toSliceName(application) : undefined
 }

@@ -18,7 +18,7 @@ import {
   listFiles,
   type NamedPaths,
   parseMount,
-  runsServerAt,
+  runsDatabaseServerAt,
   filterWritableMounts,
   type WrittenGroup,
   type WrittenPath,
@@ -67,7 +67,9 @@ export async function findDataInVolumes(container: InspectedContainer, configure
   const found: (WrittenPath & { volume: string })[] = []
   for (const { Name: volume, Source, Destination: path } of listAnonymousVolumes(container)) {
     const isInherited = container.HostConfig.Mounts?.some(mount => mount.Source === volume)
-    const isWritten = isInherited ? () => true : (entry: FileEntry) => wasWritten(entry, container)
+    const isWritten = isInherited
+      ? () => true
+      : (entry: FileEntry) => wasWrittenByContainer(entry, container)
     // The new settings may declare only some of the volume's subdirectories as data (`named.kept`), so
     // search each of those separately.
     const parts = [...named.kept.filter(part => part !== path && isWithin(path, part)), path]
@@ -84,7 +86,9 @@ export async function findDataInVolumes(container: InspectedContainer, configure
       // If a running server such as Redis stores its files in this directory, treat the directory as
       // data even if no file was found. The server might not write its files until it shuts down.
       const willSave =
-        container.State.Running && named.kept.includes(path) && runsServerAt(container.Config, part)
+        container.State.Running &&
+        named.kept.includes(path) &&
+        runsDatabaseServerAt(container.Config, part)
       const example = examples.get(part) ?? (willSave ? path : undefined)
       if (example !== undefined) found.push({ path: part, example, kind: 'volume', volume })
     }
@@ -205,7 +209,10 @@ async function findExampleDataFiles(
  * Returns true if the container wrote the file, and false if Docker copied it from the image when it
  * created the volume.
  */
-function wasWritten({ modifiedMs, changedMs }: FileEntry, container: InspectedContainer): boolean {
+function wasWrittenByContainer(
+  { modifiedMs, changedMs }: FileEntry,
+  container: InspectedContainer,
+): boolean {
   const createdMs = Date.parse(container.Created)
   return (
     modifiedMs > createdMs || changedMs > Math.min(startedAtMs(container), createdMs + POPULATE_MS_MAX)

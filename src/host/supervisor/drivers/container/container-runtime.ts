@@ -53,7 +53,7 @@ import { ContainerLog } from './container-log.ts'
 import { toDockerHealthTest } from './create-options.ts'
 import { readProcessCgroups, watchCgroup } from './cgroup.ts'
 import { findContainerIp, parseRecordLabel } from './containers.ts'
-import { toNamedPaths, ReplicaContainers } from './replica-containers.ts'
+import { toDeclaredPaths, ReplicaContainers } from './replica-containers.ts'
 import { findDataInVolumes, classifyLayerFiles } from './container-data.ts'
 
 /**
@@ -134,7 +134,7 @@ export class ContainerRuntime implements Runtime {
   }
 
   async adoptRunningInstance(): Promise<FoundInstance | undefined> {
-    const record = await this.#findRunningRecord()
+    const record = await this.#findRunningContainerRecord()
     const id = record?.containerId
     if (record === undefined || id === undefined) return undefined
     this.#deps.log.info({ container: id.slice(0, 12) }, 'adopted a running container')
@@ -213,7 +213,7 @@ export class ContainerRuntime implements Runtime {
   async mustStopFirst(next: ServiceSpec, hasNewConfig: boolean): Promise<boolean> {
     if (this.#id === undefined) return false
     const container = await inspectContainer(this.#docker, this.#id)
-    const named = toNamedPaths(next)
+    const named = toDeclaredPaths(next)
     if ((await findDataInVolumes(container, named)).length > 0) return true
     return (
       parseRecordLabel(container)?.specHash === computeSpecHash(next) &&
@@ -304,7 +304,7 @@ export class ContainerRuntime implements Runtime {
    * Returns the record of this service's running container, if there is one. Docker is only queried if
    * the saved process can't be confirmed to be alive, because Docker can hang for a long time.
    */
-  async #findRunningRecord(): Promise<ProcessRecord | undefined> {
+  async #findRunningContainerRecord(): Promise<ProcessRecord | undefined> {
     const saved = this.#recordFile.read()
     if (saved?.containerId !== undefined && isAlive(saved)) return saved
     try {

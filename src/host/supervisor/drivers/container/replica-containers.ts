@@ -153,7 +153,7 @@ export class ReplicaContainers {
     const inherited = (container.HostConfig.Mounts ?? []).flatMap(({ Source }) => Source ?? [])
     if (!hasRun(container) || spec.name.endsWith(PRE_DEPLOY_SUFFIX))
       return await removeContainer(this.#docker, container, inherited)
-    const named = toNamedPaths(spec)
+    const named = toDeclaredPaths(spec)
     const volumes = (await findDataInVolumes(container, named)).map(({ volume }) => volume)
     if (volumes.some(volume => !next?.Mounts.some(({ Name }) => Name === volume))) return
     const isReplaced = isCopied || (next !== undefined && spec.application === undefined)
@@ -171,7 +171,7 @@ export class ReplicaContainers {
   }
 
   async #copyData(spec: ServiceSpec, from: InspectedContainer, to: string): Promise<void> {
-    const { data: written } = await classifyLayerFiles(this.#docker, from, toNamedPaths(spec))
+    const { data: written } = await classifyLayerFiles(this.#docker, from, toDeclaredPaths(spec))
     for (const path of written.flatMap(each => (each.kind === 'file' ? each.files : each.path))) {
       const body = await this.#docker.stream('GET', `/containers/${from.Id}/archive`, {
         query: { path },
@@ -203,7 +203,7 @@ async function createContainer(
   return Id
 }
 
-export function toNamedPaths({ ephemeral = [] }: ServiceSpec): NamedPaths {
+export function toDeclaredPaths({ ephemeral = [] }: ServiceSpec): NamedPaths {
   return { kept: [], ephemeral }
 }
 
@@ -214,7 +214,7 @@ export function toNamedPaths({ ephemeral = [] }: ServiceSpec): NamedPaths {
 async function findInheritedVolumes(containers: readonly InspectedContainer[], spec: ServiceSpec) {
   const taken = (spec.volumes ?? []).map(volume => parseMount(volume).target)
   const all = (
-    await Promise.all(containers.map(each => findDataInVolumes(each, toNamedPaths(spec))))
+    await Promise.all(containers.map(each => findDataInVolumes(each, toDeclaredPaths(spec))))
   ).flat()
   return all.filter(
     each => !taken.includes(each.path) && all.find(({ path }) => path === each.path) === each,

@@ -8,7 +8,7 @@ import {
 } from '../../../../base/tools/index.ts'
 import { LaunchError } from '../../errors.ts'
 import { buildArgv, chooseOomScore, type ServiceSpec, mergeEnvVariables } from '../../spec.ts'
-import { findScopes, runsInScope, buildScopePrefix, killScopes } from './slices.ts'
+import { findSystemdScopes, runsInScope, buildSystemdRunPrefix, killScopes } from './slices.ts'
 import { enterLayer } from './writable-layer.ts'
 
 /** The arguments of `spawn`. */
@@ -26,7 +26,7 @@ interface CommandOptions {
   /** The command's `oom_score_adj`. Defaults to the service's score. */
   readonly oomScore?: number
   /**
-   * The label of the command's systemd scope (see `buildScopePrefix`). Defaults to the service's name with a
+   * The label of the command's systemd scope (see `buildSystemdRunPrefix`). Defaults to the service's name with a
    * random suffix.
    */
   readonly label?: string
@@ -67,11 +67,11 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
   const { oomScore = chooseOomScore(spec), label = `${spec.name}-${randomBytes(3).toString('hex')}` } =
     overrides
   const withLimits = [
-    ...buildScopePrefix(spec, label, overrides.cpuWeight),
+    ...buildSystemdRunPrefix(spec, label, overrides.cpuWeight),
     ...(oomScore === undefined ? [] : buildOomScorePrefix(oomScore)),
   ]
   const killScope = () => {
-    if (runsInScope(spec)) killScopes(findScopes({ application: spec.application, label }))
+    if (runsInScope(spec)) killScopes(findSystemdScopes({ application: spec.application, label }))
   }
   const { user, cwd, port, writableLayer } = spec
   if (cwd !== undefined && writableLayer === undefined && isMissing(cwd))

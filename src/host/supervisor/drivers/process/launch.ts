@@ -22,7 +22,7 @@ import {
   findLockHolders,
   messageOf,
   type ProcessIdentity,
-  readProcess,
+  readProcessStat,
   readRegularFile,
   waitForLock,
 } from '../../../../base/tools/index.ts'
@@ -30,8 +30,8 @@ import { needsExitStatus } from '../../exit-policy.ts'
 import { LaunchError } from '../../errors.ts'
 import { buildArgv, type ServiceSpec } from '../../spec.ts'
 import { buildSpawnCommand } from './command.ts'
-import { computeScopeLabel, buildMarkPrefix } from './leftovers.ts'
-import { shimCommand, startUnderShim } from './shim.ts'
+import { computeSystemdScopeLabel, buildProcessMarkPrefix } from './leftovers.ts'
+import { shimCommand, completeShimHandshake } from './shim.ts'
 import { runsInScope } from './slices.ts'
 
 export interface ServicePaths {
@@ -87,7 +87,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
   }
   try {
     const { file, args, options, uid } = buildSpawnCommand(spec, {
-      label: computeScopeLabel(paths.lock),
+      label: computeSystemdScopeLabel(paths.lock),
     })
     const hasShim = needsExitStatus(spec.restart)
     // Check that the program can run before starting it, because the wrapper commands that launch it
@@ -120,7 +120,7 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     if (fd !== undefined) stdio.splice(fd, 0, open(paths.ready, 'w'))
     const [program = file, ...programArgs] = [
       ...(hasShim ? shimCommand(paths.status) : []),
-      ...(spec.keepWhenChanged === true || runsInScope(spec) ? [] : buildMarkPrefix(paths.lock)),
+      ...(spec.keepWhenChanged === true || runsInScope(spec) ? [] : buildProcessMarkPrefix(paths.lock)),
       file,
       ...args,
     ]
@@ -128,14 +128,14 @@ export async function launch(spec: ServiceSpec, paths: ServicePaths, clock: Cloc
     if (child.pid === undefined) throw (await once(child, 'error'))[0] // `spawn` failed.
     // The process can be read from /proc even if it has already exited, because it remains a zombie
     // until Node reaps it.
-    const stat = readProcess(child.pid)
+    const stat = readProcessStat(child.pid)
     if (stat === undefined) {
       await once(child, 'exit') // Wait, because no new process may be running after a `LaunchError`.
       throw new Error('cannot read its state in /proc')
     }
     const identity = { pid: stat.pid, startTime: stat.startTime, bootId: bootId() }
     return hasShim
-      ? { child, identity: await startUnderShim(child), shim: identity }
+      ? { child, identity: await completeShimHandshake(child), shim: identity }
       : { child, identity }
   } catch (cause) {
     if (cause instanceof LaunchError) throw cause

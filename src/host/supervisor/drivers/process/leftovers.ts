@@ -19,7 +19,7 @@ import {
   findSystemProgram,
 } from '../../../../base/tools/index.ts'
 import type { ServiceSpec } from '../../spec.ts'
-import { findScopes, hasSlices, killScopes } from './slices.ts'
+import { findSystemdScopes, canCreateSystemdScopes, killScopes } from './slices.ts'
 
 /** A process can fork during a search, so the search repeats until it finds nothing new. */
 const SEARCHES_MAX = 10
@@ -28,7 +28,7 @@ const SEARCHES_MAX = 10
  * Returns the label for the systemd scopes of the service that has this lock file. It includes a hash
  * of the path, so that two agents on one host use different labels.
  */
-export function computeScopeLabel(lockPath: string): string {
+export function computeSystemdScopeLabel(lockPath: string): string {
   return `${basename(lockPath, '.lock')}-${createHash('sha256').update(lockPath).digest('hex').slice(0, 6)}`
 }
 
@@ -47,7 +47,7 @@ export function computeProcessMark(lockPath: string): number | undefined {
  * the service's processes can be identified later. The prefix is empty if `prlimit` doesn't work on
  * this host.
  */
-export function buildMarkPrefix(lockPath: string): string[] {
+export function buildProcessMarkPrefix(lockPath: string): string[] {
   const prefix = [findSystemProgram('prlimit'), `--locks=${computeProcessMark(lockPath)}:`, '--']
   return isWorkingCommandPrefix(prefix) ? prefix : []
 }
@@ -67,8 +67,9 @@ export function killLeftovers(
   { application }: ServiceSpec,
   paths: { readonly lock: string; readonly fifo: string },
 ): void {
-  killScopes(findScopes({ application, label: computeScopeLabel(paths.lock) }))
-  if (application === undefined || !hasSlices()) killMarkedProcesses(computeProcessMark(paths.lock))
+  killScopes(findSystemdScopes({ application, label: computeSystemdScopeLabel(paths.lock) }))
+  if (application === undefined || !canCreateSystemdScopes())
+    killMarkedProcesses(computeProcessMark(paths.lock))
   // Also kill the processes that hold the service's lock, because `su` and `sudo` can reset the
   // RLIMIT_LOCKS value that marks the service's processes.
   if (existsSync(paths.lock)) killLockHolders(paths)

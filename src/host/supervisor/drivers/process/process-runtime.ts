@@ -10,7 +10,7 @@ import {
   findLockHolders,
   messageOf,
   type ProcessIdentity,
-  readProcess,
+  readProcessStat,
   JobQueue,
   readRegularFile,
   signalGroup,
@@ -131,7 +131,7 @@ export class ProcessRuntime implements Runtime {
     const holder = mayBeUnrecorded ? await this.#findLockHolder() : undefined
     if (holder !== undefined) return this.#adopt(holder)
     this.#mayHaveLeftovers = this.#spec.keepWhenChanged !== true
-    this.missedEnd = record && this.#readMissedExit(record)
+    this.missedEnd = record && this.#consumeMissedExitStatus(record)
     // The recorded process is dead, but its children may still use the service's port.
     if (record !== undefined) signalGroup(record, 'SIGKILL')
     this.#killLeftovers()
@@ -229,7 +229,7 @@ export class ProcessRuntime implements Runtime {
     using lock = await lockFile(this.#paths.lock)
     if (lock !== undefined) return undefined // The lock was free, so no process is running.
     const leaders = findLockHolders(this.#paths.lock)
-      .flatMap(pid => readProcess(pid) ?? [])
+      .flatMap(pid => readProcessStat(pid) ?? [])
       .filter(({ pid, session }) => session === pid)
     const first = leaders.find(({ parent }) => leaders.every(({ pid }) => pid !== parent))
     const child = leaders.find(
@@ -245,7 +245,7 @@ export class ProcessRuntime implements Runtime {
    * Returns how a process exited while no agent was running, if its shim recorded the exit status.
    * Returns undefined if that status is out of date, for example after a reboot.
    */
-  #readMissedExit(record: ProcessRecord): ServiceReason | undefined {
+  #consumeMissedExitStatus(record: ProcessRecord): ServiceReason | undefined {
     const status = consumeExitStatus(this.#paths.status)
     const isCurrent = record.shim?.bootId === bootId() && record.mustRestart !== true
     const isOutdated = this.#spec.isRun !== true && findOutdatedSpec(this.#spec, record) !== undefined
@@ -256,7 +256,7 @@ export class ProcessRuntime implements Runtime {
   #adopt(record: ProcessRecord): FoundInstance {
     this.#deps.log.info({ pid: record.pid }, 'adopted a running service')
     this.#process = record
-    if (record.shim === undefined) this.#watchWithoutStatus(record)
+    if (record.shim === undefined) this.#watchNonChildProcess(record)
     else {
       const onDeath = () => this.#onShimExit(record, undefined)
       this.#watch = new DeathWatch(record.shim, this.#paths.fifo, this.#deps.clock, onDeath)
@@ -270,7 +270,7 @@ export class ProcessRuntime implements Runtime {
    * Watches for the exit of a process that isn't this agent's child. Its exit status will be unknown,
    * because only the parent receives it.
    */
-  #watchWithoutStatus(identity: ProcessIdentity): void {
+  #watchNonChildProcess(identity: ProcessIdentity): void {
     const onDeath = () => this.#onExit({ code: 'exited', status: undefined })
     this.#watch = new DeathWatch(identity, this.#paths.fifo, this.#deps.clock, onDeath)
   }
@@ -282,7 +282,7 @@ export class ProcessRuntime implements Runtime {
    */
   #onShimExit(identity: ProcessIdentity, shimStatus: number | undefined): void {
     const status = consumeExitStatus(this.#paths.status) ?? shimStatus
-    if (isAlive(identity)) this.#watchWithoutStatus(identity)
+    if (isAlive(identity)) this.#watchNonChildProcess(identity)
     else this.#onExit(interpretShimStatus(status, this.#spec, this.#stopSignal !== undefined))
   }
 

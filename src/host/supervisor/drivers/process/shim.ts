@@ -59,7 +59,7 @@ export function shimCommand(statusPath: string): string[] {
  * @returns the identity of the program's process
  * @throws if the handshake fails, in which case the program isn't run
  */
-export async function startUnderShim(shim: ChildProcess): Promise<ProcessIdentity> {
+export async function completeShimHandshake(shim: ChildProcess): Promise<ProcessIdentity> {
   const socket = shim.stderr as Socket
   const greeting = await new Promise<unknown>(resolve => {
     socket.once('data', resolve).once('close', resolve).on('error', resolve).resume()

@@ -35,7 +35,7 @@ const SYSTEMCTL_TIMEOUT_MS = 10_000
  * Returns true if this process can create systemd scopes, which requires that it runs as root, that
  * systemd is running, and that Muster's units are installed.
  */
-export function hasSlices(): boolean {
+export function canCreateSystemdScopes(): boolean {
   const isInstalled = (directory: string) => existsSync(`${directory}/systemd/system/${ROOT_SLICE}`)
   return isRoot() && existsSync('/run/systemd/system') && ['/usr/lib', '/etc'].some(isInstalled)
 }
@@ -49,17 +49,17 @@ export function toSliceName(application: string): string {
 }
 
 export function runsInScope(spec: ServiceSpec): boolean {
-  return hasLimits(spec) && hasSlices()
+  return hasLimits(spec) && canCreateSystemdScopes()
 }
 
 /**
  * Returns a command prefix that runs a command in a new systemd scope, or an empty list if the service
  * doesn't get a scope. The process keeps its pid, its parent and its open files.
- * @param label becomes part of the scope's name, so that `findScopes` can find it
+ * @param label becomes part of the scope's name, so that `findSystemdScopes` can find it
  * @param cpuWeight the scope's CPU share relative to the application's other scopes, which have a
  *   weight of 100
  */
-export function buildScopePrefix(spec: ServiceSpec, label: string, cpuWeight?: number): string[] {
+export function buildSystemdRunPrefix(spec: ServiceSpec, label: string, cpuWeight?: number): string[] {
   if (!runsInScope(spec)) return []
   const { application = HOST_APPLICATION, name, cpus, pids_limit = TASKS_MAX } = spec
   return [
@@ -78,11 +78,14 @@ export function buildScopePrefix(spec: ServiceSpec, label: string, cpuWeight?: n
 }
 
 /**
- * Returns the paths of the matching scopes that `buildScopePrefix` created, such as
+ * Returns the paths of the matching scopes that `buildSystemdRunPrefix` created, such as
  * `muster.slice/muster-shop.slice/NAME.scope`. The scopes of containers aren't included.
  */
-export function findScopes(wanted: { application?: string | undefined; label?: string }): string[] {
-  if (!hasSlices()) return []
+export function findSystemdScopes(wanted: {
+  application?: string | undefined
+  label?: string
+}): string[] {
+  if (!canCreateSystemdScopes()) return []
   const { application, label } = wanted
   const slices =
     application === undefined
@@ -191,7 +194,7 @@ export function countTasks(group: string): number | undefined {
  * Returns true if an application uses more than 90% of the tasks that its slice allows, which leaves no
  * room for a build.
  */
-export function isSliceFull(application: string): boolean {
+export function isSliceNearTaskLimit(application: string): boolean {
   const slice = `${ROOT_SLICE}/${toSliceName(application)}`
   return (
     (countTasks(slice) ?? 0) > 0.9 * Number(readText(`${findCgroupRoot('pids')}/${slice}/pids.max`))

@@ -10,7 +10,7 @@ type ServerCase = CaseWith<'server'>
  */
 const FAILURES = {
   status: about =>
-    say`${requestText(about)} answered ${responseText(about)}${failureCountText(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
+    say`${requestText(about)} answered ${statusCodeText(about)}${failureCountText(about)}${ifKnown`; last body ${quoteLine(about.server.probe?.body)}`}`,
   refused: about =>
     say`nothing is listening on ${about.server.address}: connection refused${failureCountText(about)}${loopbackHint(about)}`,
   timeout: about =>
@@ -96,7 +96,7 @@ function requestText({ server }: ServerCase): string {
   return server.probe?.request ?? 'the check'
 }
 
-function responseText({ server }: ServerCase): string | number {
+function statusCodeText({ server }: ServerCase): string | number {
   return server.probe?.code || server.check?.code || 'with an error'
 }
 

@@ -176,7 +176,7 @@ export function evaluateTagsRule(about: MemberCase): MemberAlert | undefined {
   if (server !== undefined) return undefined
   if (member.refused.length > 0 || member.rival) return { ...about, code: 'tags-refused' }
   if (lacksBalancer(about)) return { ...about, code: 'no-balancer' }
-  return isWithdrawn(about) ? { ...about, code: 'withdrawn' } : undefined
+  return hasWithdrawnEndpoints(about) ? { ...about, code: 'withdrawn' } : undefined
 }
 
 /**
@@ -192,7 +192,7 @@ export function evaluateAgentRule(about: MemberCase): MemberAlert | undefined {
  * Returns an alert for each pool that a live member announces but no load balancer has. An
  * application's pools are skipped while it is being deployed, because a deploy adds and removes pools.
  */
-export function evaluateRouteRule(about: MemberCase): MemberAlert[] {
+export function evaluateNoRouteRule(about: MemberCase): MemberAlert[] {
   const { facts, member, service } = about
   if (member.status !== 'alive' || (facts.balancer === undefined && facts.pools.length === 0)) return []
   return member.endpoints
@@ -232,7 +232,7 @@ function lacksBalancer({ facts, member, service }: MemberCase): boolean {
 }
 
 /** Returns true if a live member announces no endpoints because its service is not ready. */
-function isWithdrawn(about: MemberCase): boolean {
+function hasWithdrawnEndpoints(about: MemberCase): boolean {
   const { member, service } = about
   if (service !== undefined || member.status !== 'alive' || servesOnlyScaledPools(about)) return false
   return member.endpoints.length === 0 && findUnreadyPool(about) !== undefined

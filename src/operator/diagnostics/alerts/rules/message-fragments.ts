@@ -36,7 +36,7 @@ export function serverText(about: Case): string {
 }
 
 /** Describes what outlier detection is currently doing about a server. */
-export function detectionSentence(detection: Detection, facts: Facts): string {
+export function outlierDetectionSentence(detection: Detection, facts: Facts): string {
   return toSentence({ ...detection, pool: getPoolTitle(facts, detection.pool) })
 }
 

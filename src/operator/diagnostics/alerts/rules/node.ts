@@ -155,7 +155,7 @@ export function evaluateNodeRule(facts: Facts): NodeAlert[] {
     const state = say`${balancer.haproxy}${ifKnown`: ${balancer.problem?.message}`}`
     alerts.push({ code: 'haproxy-down', isHalted: false, state })
   }
-  if (isPartition(facts)) {
+  if (isIsolatedByPartition(facts)) {
     const evidence = say`${hasOtherKey ? 'a different cluster key' : 'a network partition'}: ${count(cluster.failedTogether, 'member')} failed together (${cluster.failed})`
     alerts.push({ code: 'partitioned', evidence })
   }
@@ -188,14 +188,14 @@ export function isHaproxyDown({ balancer }: Facts): boolean {
  * together, and no other member is alive. Returns false if a remote host refuses a connection, because
  * that proves that the network works.
  */
-export function isPartition(facts: Facts): boolean {
+export function isIsolatedByPartition(facts: Facts): boolean {
   const { failedTogether, alive } = facts.cluster
   if (failedTogether < 2 || alive > 1 || listUndrainedFailedMembers({ facts }).length < 2) return false
   return !listRemoteCheckFailures(facts).includes('refused')
 }
 
 /** Returns true if this load balancer has servers on other hosts and can't connect to any of them. */
-export function reachesNoServer(facts: Facts): boolean {
+export function areAllRemoteServersUnreachable(facts: Facts): boolean {
   const checks = listRemoteCheckFailures(facts)
   return checks.length > 0 && checks.every(code => code === 'unreachable')
 }

@@ -13,7 +13,7 @@ import {
   quoteLine,
   say,
   shell,
-  resolveByFields,
+  evaluateForFields,
 } from '../../../../base/tools/index.ts'
 import { LIMITED_MINUTES } from '../../../../balancer/haproxy/index.ts'
 import { checksOnlyPort, poolText, getPoolTitle } from '../cases.ts'
@@ -89,10 +89,10 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     forMs: 5_000,
     summary: ({ facts, pool }) => say`Requests for ${getPoolTitle(facts, pool)} are failing`,
     description: ({ facts, pool, failed, requests, cause }) =>
-      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && resolveByFields(CAUSES[cause.code].description, { ...cause, facts })}`}`,
+      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && evaluateForFields(CAUSES[cause.code].description, { ...cause, facts })}`}`,
     next: ({ cause, facts, pool }) =>
       cause
-        ? resolveByFields(CAUSES[cause.code].next, { ...cause, facts })
+        ? evaluateForFields(CAUSES[cause.code].next, { ...cause, facts })
         : suggestInspectingRequests({ facts, pool }),
   },
   'request-crashes': {

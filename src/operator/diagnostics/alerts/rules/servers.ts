@@ -16,7 +16,7 @@ import {
   NORMAL_START_MS,
 } from '../../../../base/tools/index.ts'
 import { RECENT_REQUESTS_MIN } from '../../../../balancer/metrics/index.ts'
-import { type Detection, failsMoreOften } from '../../../../balancer/pool/index.ts'
+import { type Detection, hasSignificantlyHigherFailureRate } from '../../../../balancer/pool/index.ts'
 import { describeRemainingVipUse } from '../../../../balancer/vip/sentences.ts'
 import {
   type Case,
@@ -35,7 +35,7 @@ import { listScaledServicesOnMember } from '../replicas.ts'
 import { classifyCheckFailure, checkFailureText } from './checks.ts'
 import {
   formatTimeAgo,
-  detectionSentence,
+  outlierDetectionSentence,
   nameAndRotationText,
   subjectName,
   serverText,
@@ -168,7 +168,7 @@ export const SERVER_ALERTS: AlertTypes<ServerAlert> = {
     severity: ({ silence }) => (silence.hasOpenRequests ? 'critical' : 'warning'),
     subject: ({ server }) => server.pool,
     summary: ({ facts, server }) => say`No server of ${getPoolTitle(facts, server.pool)} is responding`,
-    description: ({ facts, silence }) => detectionSentence(silence, facts),
+    description: ({ facts, silence }) => outlierDetectionSentence(silence, facts),
     next: silentPoolAdvice,
   },
 }
@@ -205,7 +205,7 @@ function chooseServerAlertCode(about: ServerCase) {
   if (isEnteringRotation(about)) return 'entering'
   if (detection?.detector === 'slow server') return 'outlier'
   if (downs >= FLAPS_MIN && statusAgeMs < RECENT_MS) return 'flapping'
-  if (hasErrors(about)) return 'errors'
+  if (hasHighFailureRate(about)) return 'errors'
   return drift !== undefined && drift.agoMs <= RECENT_MS ? 'changed-by-hand' : undefined
 }
 
@@ -280,24 +280,29 @@ function manualChangeText(about: ServerCase): string {
  * pool. The failure rate is computed from recent requests, because the total counters also include old
  * errors.
  */
-function hasErrors(about: Case): boolean {
+function hasHighFailureRate(about: Case): boolean {
   const { errors5xx = 0, connectErrors = 0 } = about.server?.traffic ?? {}
   const { requests = 0, failed = 0 } = about.server?.recent ?? {}
   const isOften = requests >= RECENT_REQUESTS_MIN && failed / requests >= ERROR_SHARE_MIN
-  return isServing(about) && errors5xx + connectErrors > 0 && isOften && isWorseThanOthers(about)
+  return isServing(about) && errors5xx + connectErrors > 0 && isOften && failsMoreOftenThanPeers(about)
 }
 
 /**
  * Returns true if the server fails more often than the other servers in its pool. If all servers fail
  * equally often, the problem is in the application rather than in this server.
  */
-function isWorseThanOthers({ server, facts }: Case): boolean {
+function failsMoreOftenThanPeers({ server, facts }: Case): boolean {
   const { requests = 0, failed = 0 } = server?.recent ?? {}
   const pool = sumRecentRequestsByPool(facts).get(`${server?.balancer} ${server?.pool}`)
   if (pool === undefined || pool.requests === requests) return true
   const peersBad = pool.failed - failed
   const peersGood = pool.requests - requests - peersBad
-  return failsMoreOften({ bad: failed, good: requests - failed, peersBad, peersGood })
+  return hasSignificantlyHigherFailureRate({
+    bad: failed,
+    good: requests - failed,
+    peersBad,
+    peersGood,
+  })
 }
 
 /**
@@ -335,7 +340,7 @@ function outlierText(about: ServerCase): string {
   const fault =
     detection === undefined
       ? say`${nameAndRotationText(about)}: ${server.reason}`
-      : detectionSentence(detection, about.facts)
+      : outlierDetectionSentence(detection, about.facts)
   return say`${fault}${ifKnown`; ${service?.name} ${service?.replacement}`}`
 }
 

@@ -14,7 +14,7 @@ import {
   type Case,
   type CaseWith,
   hasOtherReadyInstance,
-  isWithinStartTime,
+  isWithinNormalStartDuration,
   RECENT_MS,
 } from '../cases.ts'
 import type { EnvironmentDifference } from '../environments.ts'
@@ -190,7 +190,9 @@ function hasRecovered(about: ServiceCase): boolean {
 function isStoppedOnPurpose(about: ServiceCase): boolean {
   const { status, endpoints = [] } = about.member ?? {}
   const isHostDraining = status === 'leaving' || endpoints.some(({ state }) => state === 'draining')
-  return isWithinStartTime(about) || isHostDraining || findReplicasForInstance(about) !== undefined
+  return (
+    isWithinNormalStartDuration(about) || isHostDraining || findReplicasForInstance(about) !== undefined
+  )
 }
 
 /**
@@ -199,8 +201,8 @@ function isStoppedOnPurpose(about: ServiceCase): boolean {
  */
 function isPlannedStart(about: Case): boolean {
   const replicas = findReplicasForInstance(about)
-  if (replicas === undefined) return hasOtherReadyInstance(about) && isWithinStartTime(about)
-  return replicas.serving > 0 || isWithinStartTime(about)
+  if (replicas === undefined) return hasOtherReadyInstance(about) && isWithinNormalStartDuration(about)
+  return replicas.serving > 0 || isWithinNormalStartDuration(about)
 }
 
 function isOnWrongPort({ service }: Case): boolean {

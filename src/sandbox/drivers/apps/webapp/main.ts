@@ -17,7 +17,7 @@ import { addWebSocketEcho } from './echo.ts'
 const env = process.env
 const port = Number(env['PORT'] ?? 3000)
 const identity = {
-  ip: env['SERVER_IP'] ?? firstAddress(),
+  ip: env['SERVER_IP'] ?? findFirstInterfaceIp(),
   host: env['SERVER_NAME'] ?? hostname(),
   tag: env['SERVER_TAG'] ?? '',
 }
@@ -40,7 +40,7 @@ server.listen(port, env['HOST'], () => console.log(`listening on ${env['HOST'] ?
 if (env['SERVER_DIES_AT_ONCE'] !== '1')
   for (const signal of ['SIGTERM', 'SIGINT'] as const) process.once(signal, () => server.close())
 
-function firstAddress(): string {
+function findFirstInterfaceIp(): string {
   const addresses = Object.values(networkInterfaces()).flatMap(list => list ?? [])
   return (
     addresses.find(address => !address.internal && address.family === 'IPv4')?.address ?? '127.0.0.1'
