@@ -236,6 +236,7 @@ async function deployApplication(lb: string): Promise<void> {
   await ask(lb, 'GET /v1/application', { name: application })
   await ask(lb, 'GET /internal/volumes', { application })
   await ask(lb, 'GET /internal/own-usage', { application })
+  await ask(lb, 'GET /internal/old-transfers', { application })
   await ask(lb, 'POST /internal/build-progress', {
     application,
     body: { id: '1', commit: 'abc', subject: '', user, outcome: 'failed', lines: [] },
@@ -259,6 +260,7 @@ async function useBackups(lb: string, ip: string): Promise<void> {
   await ask(lb, 'POST /internal/backups', { application })
   await ask(lb, 'GET /internal/backups', { application })
   await ask(lb, 'GET /internal/backup-hosts', { application })
+  await ask(lb, 'GET /internal/offsite-backups', { application })
   const piece = { application, token: derivePullToken(password), path: 'keys/', offset: 0, length: 100 }
   const keys = [Buffer.from(cluster.encrypt, 'base64')] as const
   const { body } = await askPeer(
@@ -295,6 +297,7 @@ test('real agents respond to every request with exactly the fields that its sche
   await ask(lb, 'GET /internal/outlier', { pool: 'web', host: server, port: 3000 })
   await ask(web, 'GET /internal/usage', { service: 'jobs' })
   await ask(lb, 'GET /v1/hosts')
+  await ask(lb, 'POST /internal/probe-log', { body: { marks: ['0123456789abcdef'], agoMs: 1_000 } })
   await eventually(
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),

@@ -247,7 +247,7 @@ test('each load balancer explains why a container gets no requests, and does not
   run('wiki', router('wiki', 'Host(`wiki.test`) && !PathPrefix(`/index`)'))
 
   const everywhere = [
-    /^container maps on lb .* 3450 is the published port.* Write 80\./,
+    /^container maps on lb .* 3450 is the published port.* Use 80\./,
     /^container sick on lb .* health check is failing: "database is gone"/,
     /^container poll on lb .* health check cannot run: .*pg_isready: not found/,
     /^container vault on lb gets no requests for vault.test: .*sso@file is not supported/,
