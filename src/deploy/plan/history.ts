@@ -172,10 +172,9 @@ export class History {
     const services: Origin['services'] = []
     for (const service of origin.services) {
       const running = today?.origin.services.find(({ name }) => name === service.name)
-      // Normally the service stays on the hosts where it runs now. However, if it had volumes in the
-      // past release and has none in the running release, it returns to the past release's hosts, which
-      // still have that data.
-      const follows = today && running && (running.hasVolumes || !service.hasVolumes)
+      // A service that had volumes goes where its data is: to the hosts of the volumes that it uses now
+      // or, if there are none, to the past release's hosts. Other services stay where they run now.
+      const follows = today && running && !service.hasVolumes
       const written = this.findServiceSettings(target, service)
       const holders = [
         ...new Set(findCurrentVolumes(written ?? service.written, volumes).map(({ host }) => host)),

@@ -192,6 +192,21 @@ test('none of 2,000 random sequences of edits, reverts and rollbacks loses a row
   )
 })
 
+test('a second rollback does not start a renamed database again on an empty volume', async () => {
+  const site = new ModelSite('lan', 'lan')
+  const moved = { ...FIRST, dbHost: 'b', volume: 'pgdata' }
+  const file = fileOf({ ...moved, db: 'pg' })
+  await site.run({ file: fileOf(FIRST) })
+  site.host('a').volumes.set('shop_data', [1])
+  await site.run({ file: fileOf(moved), accepts: [...HARMLESS, 'volume-left'] })
+  await site.run({ file, accepts: HARMLESS })
+  await site.run({ kind: 'rollback', file })
+
+  expect(site.plan({ kind: 'rollback', file }).refusals).toMatchObject([
+    { code: 'volume-older', volume: 'data', on: 'a' },
+  ])
+})
+
 test('accepting the loss of a volume does not cover the data that is written afterwards', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run({ file: fileOf(FIRST) })
