@@ -111,18 +111,19 @@ test('a deploy succeeds despite basic_auth and maintenance mode, and only the lo
 
   fleet.configure('shop', [1, 2], { web }, { balancer: { trusted_proxies: ['0.0.0.0/0'] } })
   fleet.commit('shop', 'v2')
-  const outputs = [await run('deploy', '--canary-time', '0')]
+  // The release is deployed, but its URL doesn't work, because this test has no proxy that serves HTTPS.
+  const first = await run('deploy', '--canary-time', '0')
+  expect(first.output).toMatch(/runs release[^]*ECONNREFUSED\) after a redirect to https:/)
+  expect(first.output).not.toContain('PLANTED')
   const site = `http://${fleet.tier.ip(1)}:${fleet.tier.ports.site}/`
   const visit = (password: string) =>
     statusOf(site, {
       'x-forwarded-proto': 'https',
       authorization: `Basic ${btoa(`alice:${password}`)}`,
     })
-  expect([await visit('wrong'), await visit(variables.PASSWORD)], outputs[0]?.output).toEqual([
-    401, 200,
-  ])
+  expect([await visit('wrong'), await visit(variables.PASSWORD)], first.output).toEqual([401, 200])
 
-  outputs.push(await run('maintenance', 'on'))
+  const outputs = [await run('maintenance', 'on')]
   fleet.commit('shop', 'v3')
   outputs.push(await run('deploy', '--canary-time', '0'), await run('status'), await run('history'))
   expect(await visit(variables.PASSWORD)).toBe(503)

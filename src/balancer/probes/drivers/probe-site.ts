@@ -100,7 +100,10 @@ async function probeSiteAtIp(
       url.hostname === firstUrl.hostname ? ip : undefined,
       cookie,
       signal,
-    )
+    ).catch((failure: unknown) => {
+      if (!(failure instanceof NoResponseError) || url.origin === firstUrl.origin) throw failure
+      throw new NoResponseError(failure.outcome, `${failure.message} after a redirect to ${url.origin}`)
+    })
     ids.push(response.headers['x-request-id'])
     return response
   }
