@@ -277,7 +277,7 @@ test('an operator can find a server and force a refused drain using only the key
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
   for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
   await page
-    .getByText('Restart requested. If this is the last server in its pool, the restart may wait')
+    .getByText('Restart requested. If this is the last server in its pool, Muster may delay')
     .waitFor()
   await page.keyboard.type('\nnew disk\n')
   await page.getByText('pool web would have too few servers.').waitFor()

@@ -321,7 +321,7 @@ async function rebootActiveHost(): Promise<void> {
     await active.boot()
     await eventually(
       () => active.sh('muster status'),
-      status => /backup +ready/.test(status) && !status.includes('starting'),
+      status => /standby +ready/.test(status) && !status.includes('starting'),
     )
     await pause(5_000)
   })

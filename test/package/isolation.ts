@@ -243,7 +243,7 @@ async function disk(): Promise<void> {
       'blog',
       'cd $TMPDIR; fallocate -l $(($(df -m --output=avail . | tail -n 1) - 100))M large',
     )
-    await untilNotified('nearly full', 'users: blog')
+    await untilNotified('nearly full', 'consumers are blog')
   })
   const fill = () => hack('blog', 'cat /dev/zero >>$TMPDIR/large')
   await check('a deploy and a rollback work on a full disk', async () => {

@@ -78,7 +78,7 @@ test("a load balancer whose link is down doesn't blame the servers", async () =>
 
   expect(said).not.toMatch(/web-\d.* (do(es)? not answer|not responding)/)
   expect(said).toMatch(/^outage: .*lb-1 cannot reach any other host/m)
-  expect(await untilSaid(site, lb2, /lb-1/)).not.toContain('its server')
+  expect(await untilSaid(site, lb2, /lb-1/)).not.toMatch(/lb-1 (is|has been) [\w ]*(in|out of) pool/)
 })
 
 test('a drained host that is switched off raises no alert, and stays in its pool', async () => {

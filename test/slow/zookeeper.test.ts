@@ -102,12 +102,17 @@ test('the provider logs in, and names the node that it lacks permission to read'
   const password_file = join(tier.directory, 'password')
   writeFileSync(password_file, 'wrong\n')
   const address = [zookeeper.address]
-  await untilUnknown(await follow(scope, { address }), /READ on "\/web" \(see providers.zookeeper.user/)
+  await untilUnknown(
+    await follow(scope, { address }),
+    /READ permission on "\/web" \(see providers.zookeeper.user/,
+  )
   const provider = await follow(scope, { address, user: 'muster', password_file })
   await untilUnknown(provider, /muster lacks the READ permission on "\/web", or its password is wrong/)
   writeFileSync(password_file, 'sesame\n')
   await untilListed(provider, ready(A))
-  expect(provider.list()).toMatchObject({ refused: [expect.stringContaining('READ on "/web/b"')] })
+  expect(provider.list()).toMatchObject({
+    refused: [expect.stringContaining('READ permission on "/web/b"')],
+  })
   await zookeeper.cli('addauth digest admin:admin', `setAcl /web/b ${acl}`)
   await untilListed(provider, ready(A, B))
 })

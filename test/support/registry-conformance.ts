@@ -98,7 +98,7 @@ export function registryConformance(
     // An orchestrator without its data does not know the service. That is an error, and no empty list.
     await untilAlert(
       balancer,
-      /keeps 2 previously listed servers|(404|not know|no leader|not a swarm).* with 2 servers/,
+      /keeps 2 previously listed servers|(404|no service named|no leader|not a swarm).* with 2 servers/,
     )
     await untilInTraffic(3, 4)
     if (rig.listAgain !== undefined) for (const number of [3, 4]) await rig.listAgain(number)

@@ -524,7 +524,11 @@ test.concurrent('muster why explains problems with the template, configuration, 
 
   await onHost(tier, `echo '# by hand' >> ${state}/haproxy.cfg`)
   expect(
-    await says(lb, undefined, /^someone manually changed HAProxy's configuration file \d+ [sm] ago: restored/m),
+    await says(
+      lb,
+      undefined,
+      /^someone manually changed HAProxy's configuration file \d+ [sm] ago: restored/m,
+    ),
   ).toBe(0)
 
   await onHost(tier, `cat /dev/zero > ${state}/full; true`)

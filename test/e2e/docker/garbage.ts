@@ -51,11 +51,11 @@ test('a garbled response from Docker produces a one-sentence error, and the agen
     status => String(sentencesIn(status)).includes('its response to /version'),
   )
   garbage = { path: /containers\/json|events/, body: '[null]\n' }
-  await untilStatus(/its response to \/containers\/json is not/)
+  await untilStatus(/its response to \/containers\/json does not match/)
   garbage = { path: /create/, body: '{"Id":7}' }
-  await untilStatus(/its response to \/containers\/create is not/)
+  await untilStatus(/its response to \/containers\/create does not match/)
   garbage = { path: /containers\/\w+\/json/, body: '{"State":{}}' }
-  await untilStatus(/its response to \/containers\/\w+\/json is not/)
+  await untilStatus(/its response to \/containers\/\w+\/json does not match/)
 
   // Without its log, the container runs, and its end is seen.
   garbage = { path: /logs/, body: 'this is not a frame' }

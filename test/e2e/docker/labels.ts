@@ -276,7 +276,9 @@ test('each load balancer explains why a container gets no requests, and does not
     expect(await whyOf(agent, 'https://Vault.test/login')).toMatch(/^container vault on lb/)
     expect(await whyOf(agent, 'wait')).toMatch(/^slow /)
     const status = await agent.status()
-    expect(sentencesIn(status).filter(alert => /vault|unknown pool|site_/.test(alert))).toHaveLength(1)
+    expect(
+      sentencesIn(status).filter(alert => /vault|does not have that pool|site_/.test(alert)),
+    ).toHaveLength(1)
   }
   const { pools, refusals = [] } = (await apiRequest(far.socket, 'GET /v1/report', {})).report
   const serversOf = (title: string) => pools.find(pool => pool.title === title)?.servers

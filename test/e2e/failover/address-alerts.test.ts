@@ -73,7 +73,10 @@ test("a load balancer doesn't take a virtual IP that another machine is using un
   await on(tier, 11, `ip address add ${tier.address}/24 dev data`)
   const balancer = tier.addBalancer()
   tier.addServer()
-  await untilSaid(balancer, new RegExp(`hardware address ${tier.machines.network.mac(11)} has`))
+  await untilSaid(
+    balancer,
+    new RegExp(`hardware address ${tier.machines.network.mac(11)} is already using`),
+  )
   expect(tier.moves).toEqual([])
   await on(tier, 11, `ip address del ${tier.address}/24 dev data`)
   await tier.untilSteady()

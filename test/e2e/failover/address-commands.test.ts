@@ -36,7 +36,7 @@ test("move-address, drain and leave move the virtual IP, and wait for the previo
   await tier.untilServing()
   await eventually(
     () => tier.askOn(web, 'status').catch(String),
-    status => /active +ready/.test(status) && /backup +ready/.test(status),
+    status => /active +ready/.test(status) && /standby +ready/.test(status),
   )
   const first = await tier.untilActive()
   const second = tier.balancers.find(balancer => balancer !== first) as Machine
@@ -73,7 +73,7 @@ test("move-address, drain and leave move the virtual IP, and wait for the previo
   await tier.askOn(web, 'drain', '--undo', second.name)
   await eventually(
     () => tier.askOn(first, 'status'),
-    status => /backup +ready/.test(status),
+    status => /standby +ready/.test(status),
   )
 
   using beforeLeave = await openSocket(tier)

@@ -124,7 +124,7 @@ test("another user's process that takes a server's port gets no connections, and
   const thief = `http.createServer((_, response) => response.end()).on('connection', () => console.log('stolen')).listen(3000)`
   const neighbour = tier.spawn(['setpriv', '--reuid=nobody', tier.node, '-e', thief], {}, 1)
   expect(await untilAlert(fleet.agent(1), 'foreign-listener')).toMatch(
-    /node \(pid \d+\) listens on port 3000/,
+    /node \(pid \d+\) is listening on port 3000/,
   )
   await expect(on(`timeout 2 bash -c ': </dev/tcp/${tier.ip(1)}/3000'`)).rejects.toThrow()
   expect(neighbour.output).not.toContain('stolen')
