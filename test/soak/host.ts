@@ -46,7 +46,7 @@ export class Host extends BootedHost {
   async usage(): Promise<Usage> {
     const output =
       await this.sh(`cd /proc/$(systemctl show -P MainPID muster); grep VmRSS status; ls fd | wc -l
-      du -smc --exclude '*.log' --exclude '*.events' --exclude orders_data.previous --exclude orders_data.previous.2 --exclude orders_data.copy /var/lib/muster /run/muster /tmp /var/tmp | tail -n 1`)
+      du -smc --exclude '*.log' --exclude '*.events' /var/lib/muster /run/muster /tmp /var/tmp | tail -n 1`)
     const [kib = 0, descriptors = 0, diskMib = 0] = (output.match(/\d+/g) ?? []).map(Number)
     return { host: this.name, memoryMib: Math.round(kib / 1024), descriptors, diskMib }
   }

@@ -125,8 +125,8 @@ test.concurrent('apply adds, changes and removes `from`, and a pool with `from` 
 
   await expect(apply({ file: '../*.json' })).rejects.toThrow(/must be one file/)
   await expect(apply({ file: '../a.yml' })).rejects.toThrow(/YAML is not supported/)
-  await expect(apply({ file: '../a.json' })).rejects.toThrow(/a.json: it does not exist/)
-  await untilAlert(balancer, /a.json: it does not exist/)
+  await expect(apply({ file: '../a.json' })).rejects.toThrow(/a.json for \d+ s: it does not exist/)
+  await untilAlert(balancer, /a.json for \d+ s: it does not exist/)
   expect(await askMany(tier.site)).toEqual(['member'])
   writeList(tier, 'a.json', [3])
   await untilPool(tier, balancer, 3)
