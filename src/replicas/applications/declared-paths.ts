@@ -26,7 +26,7 @@ export interface DataAdvice {
    * The complete new value of `data` or `volumes`. Empty if none of the paths can be kept in a volume.
    */
   readonly keep: readonly string[]
-  /** The complete new value of `ephemeral`. */
+  /** The suggested `ephemeral` setting, including the paths that it already lists. */
   readonly ephemeral: readonly string[]
   /**
    * The files that can't be kept in a volume at their current location, because they are mixed in with

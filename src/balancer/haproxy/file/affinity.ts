@@ -23,8 +23,8 @@ export const AFFINITY_TABLE_LINES = [
 const COOKIE_AGE_S = 3_600
 
 /**
- * Returns the affinity rules for both backends of an application's pool. A pool with sticky sessions
- * doesn't need them.
+ * Returns the rules that, during a deploy, send a page's requests for scripts and data to the server
+ * that served the page. A pool with sticky sessions doesn't need them.
  *
  * Page loads ignore the affinity cookie and are balanced as usual, so that the canary gets its share of
  * the traffic. Frames, prefetches and form submissions follow the cookie. If they were balanced too,

@@ -250,10 +250,10 @@ const STICK_TABLE = `
  * `timeout server`. HAProxy retries such a host's GETs on another server after 3 s, and fails its POSTs
  * with 502 after 4 s. POSTs and WebSockets get one extra probe, because they can't be retried.
  *
- * `tcp-ut 3s` has the same effect if the host doesn't acknowledge data for 3 s. It is set on the server
- * lines, because HAProxy silently ignores it on `default-server`. TCP pools and the backends for unsafe
- * requests don't use it, because it would also abort a tunnel or an upload if the server read nothing
- * for 3 s while all buffers were full.
+ * Keepalive only works on an idle connection. For a connection with unacknowledged data, the `server`
+ * lines set `tcp-ut 3s` (HAProxy silently ignores it on `default-server`). TCP pools and the backends
+ * for unsafe requests omit `tcp-ut`, because it would also abort a tunnel or an upload if the server
+ * read nothing for 3 s while all buffers were full.
  */
 const keepaliveLines = (probes: number) => `
     option srvtcpka

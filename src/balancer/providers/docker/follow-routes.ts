@@ -61,9 +61,8 @@ export function followRoutes(docker: DockerProvider, deps: FollowDeps, scope: Sc
   )
   scope.defer(routes.onChange(apply))
   scope.defer(routes.onUsedPoolsChange(() => deps.hasUnusedPool() && apply()))
-  // Apply the routes once at startup, without waiting for a change. HAProxy may refuse one of the
-  // routes that were saved before the agent restarted. Also, a default pool that responds with 404
-  // because it has never had a server may have gained one by now.
+  // Apply the routes once at startup, to find out whether HAProxy still accepts the saved ones. This
+  // also activates a default pool that got its first server while the agent was down.
   if (routes.claims.length > 0 || deps.hasUnusedPool()) apply()
 
   const updateOwn = () => {

@@ -16,8 +16,8 @@ import {
 import { type OptionInheritance, SERVER_KEYWORDS } from './server-keywords.ts'
 
 /**
- * A pool made from one or more backends. Backends with the same servers share a pool, because a member
- * joins only one pool.
+ * A pool made from one or more backends. Backends with the same servers share a pool, because each
+ * server will become a service, and a service belongs to only one pool.
  */
 export interface Pool {
   readonly name: string

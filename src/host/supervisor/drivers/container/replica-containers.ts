@@ -119,8 +119,8 @@ export class ReplicaContainers {
 
   /**
    * Removes the stopped containers that hold no data. Never rejects.
-   * @param successor the ID of the container that has just started. If it is given, the containers of
-   *   the replica's other instance are removed too, and otherwise only this instance's containers
+   * @param successor the ID of the container that has just started. If it is given, all of the
+   *   replica's earlier containers are considered, and otherwise only those for which `isOwn` is true
    * @param copied the ID of the container whose data was copied to the successor
    */
   async removeStoppedContainers(spec: ServiceSpec, successor?: string, copied?: string): Promise<void> {
