@@ -36,7 +36,7 @@ export interface KeepalivedSettings {
  * Returns the name that is used for a virtual IP's VRRP instance, priority file and nftables table,
  * such as `muster_10_0_0_50`.
  */
-export function toInstanceName(ip: string): string {
+export function toVrrpInstanceName(ip: string): string {
   return `muster_${ip.replaceAll(/[.:]/g, '_')}`
 }
 
@@ -115,7 +115,7 @@ function instanceText(
   { directory, intervalMs, haproxyCheck }: KeepalivedSettings,
 ): string {
   const { ip, routerId, peers } = instance
-  const name = toInstanceName(ip)
+  const name = toVrrpInstanceName(ip)
   // Require a TTL of 255. A lower TTL means that the packet passed through a router, which genuine VRRP
   // packets never do (RFC 5798, 5.1.1.3).
   const limit = ' min_ttl 255'
@@ -163,7 +163,7 @@ export function toHostCidr(ip: string): string {
 
 /** Returns the family and name of a virtual IP's nftables table, such as `ip muster_10_0_0_50`. */
 export function toNftTableName(ip: string): string {
-  return `${isIpv6(ip) ? 'ip6' : 'ip'} ${toInstanceName(ip)}`
+  return `${isIpv6(ip) ? 'ip6' : 'ip'} ${toVrrpInstanceName(ip)}`
 }
 
 /**

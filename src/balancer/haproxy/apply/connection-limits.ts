@@ -67,7 +67,7 @@ interface Overflow {
 type LimitSettings = Pick<PoolSettings, 'mode' | 'max_connections'>
 
 /** The number of failed connections that takes a server out of rotation (HAProxy's `error-limit`). */
-const LATE_CONNECTIONS_MIN = 3
+const FAILED_CONNECTIONS_MIN = 3
 /** The minimum number of client aborts in one sample that switches a pool's queue to LIFO. */
 const ABORTS_MIN = 3
 /** A temporary limit (`Overflow`) is lifted once the pool's queue has been empty for this long. */
@@ -252,7 +252,7 @@ function updateOverflowLimit(
   spanMs: number,
 ): Overflow | undefined {
   const { downs, retries, responses, meanMs } = traffic
-  if (downs > 0 && retries >= LATE_CONNECTIONS_MIN && isBusy(traffic)) {
+  if (downs > 0 && retries >= FAILED_CONNECTIONS_MIN && isBusy(traffic)) {
     const working = (responses * meanMs) / spanMs // the mean number of requests in progress (Little's law)
     const slots = Math.min(1.5 * working + 2, 0.75 * (before?.slots ?? Number.POSITIVE_INFINITY))
     return { slots: Math.ceil(slots), bestRate: before?.bestRate ?? 0, ageMs: 0, calmMs: 0 }

@@ -289,7 +289,7 @@ export class Reconciler {
     const fullPassMs = this.#nextFullPassMs
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY // so that a full pass follows if this one fails
     const partialPassResultMs =
-      clock.nowMs() < fullPassMs ? await this.#runForChangedPools() : undefined
+      clock.nowMs() < fullPassMs ? await this.#reconcileChangedPools() : undefined
     if (partialPassResultMs !== undefined) this.#nextFullPassMs = fullPassMs
     const nextPassMs =
       partialPassResultMs === undefined
@@ -306,7 +306,7 @@ export class Reconciler {
    * configuration file, reloading and handling drift are left to a full pass.
    * @returns when the next pass is due, or undefined if a full pass must run now
    */
-  async #runForChangedPools(): Promise<number | undefined> {
+  async #reconcileChangedPools(): Promise<number | undefined> {
     const { control, clock } = this.#deps
     const { decisions, layout } = this
     const pools = new Set([...decisions.table.changedPools, ...[...this.#commanded].map(poolOf)])

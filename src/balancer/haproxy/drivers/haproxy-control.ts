@@ -353,7 +353,7 @@ export class HaproxyControl {
     const workers = await limitOldWorkers(this.#paths.master, max, this.#clock).catch(() => undefined)
     if (workers === undefined) return
     this.oldWorkers = workers.remaining
-    // If no old workers remain, stop checking until the next reload, when `#setWorker` resets this
+    // If no old workers remain, stop checking until the next reload, when `#recordWorkerAndConfig` resets this
     // time.
     if (workers.remaining.length === 0) this.#nextWorkerCheckMs = Number.POSITIVE_INFINITY
     for (const { pid, sessions } of workers.ended)
@@ -491,7 +491,7 @@ export class HaproxyControl {
       const workerPid = await this.totals.trackAcrossReload(() =>
         reload(this.#paths.master, this.#clock, signal),
       )
-      this.#setWorker(workerPid, text)
+      this.#recordWorkerAndConfig(workerPid, text)
       this.#binaryId = installed
       await this.#saveLoadedConfig(workerPid, text)
       return workerPid
@@ -541,13 +541,13 @@ export class HaproxyControl {
     const saved = await readIfExists(this.#loadedConfigPath())
     const hasPid = saved?.startsWith(`# worker ${workerPid}\n`) === true
     const text = hasPid ? saved : await this.readConfigFile()
-    this.#setWorker(workerPid, text)
+    this.#recordWorkerAndConfig(workerPid, text)
     if (text !== undefined && !hasPid) await this.#saveLoadedConfig(workerPid, text)
   }
 
-  #setWorker(workerPid: number, text: string | undefined): void {
+  #recordWorkerAndConfig(workerPid: number, configText: string | undefined): void {
     this.workerPid = workerPid
-    this.#loaded = text === undefined ? undefined : parseStructure(text)
+    this.#loaded = configText === undefined ? undefined : parseStructure(configText)
     this.#nextWorkerCheckMs = 0
   }
 

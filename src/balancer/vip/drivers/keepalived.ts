@@ -23,7 +23,7 @@ import {
   type VrrpInstance,
   processCheckScriptText,
   keepalivedText,
-  toInstanceName,
+  toVrrpInstanceName,
   priorityFileText,
 } from '../config-text.ts'
 import type { AddressFacts } from '../view.ts'
@@ -113,9 +113,9 @@ export class Keepalived {
    */
   findInstanceState(ip: string): AddressFacts['vrrp'] {
     const pid = this.#pid()
-    const instance = this.memory.instances[toInstanceName(ip)]
+    const instance = this.memory.instances[toVrrpInstanceName(ip)]
     if (pid === undefined || instance === undefined) return undefined
-    const sinceMs = this.#changedAtMs.get(toInstanceName(ip)) ?? this.#startedAtMs
+    const sinceMs = this.#changedAtMs.get(toVrrpInstanceName(ip)) ?? this.#startedAtMs
     return { state: instance.state, isArmed: instance.isArmed, sinceMs }
   }
 
@@ -144,7 +144,7 @@ export class Keepalived {
    */
   setPriority(ip: string, priority: number): void {
     if (this.#priorities.get(ip) === priority) return
-    replaceRunFileSync(this.#path(`${toInstanceName(ip)}.priority`), priorityFileText(priority))
+    replaceRunFileSync(this.#path(`${toVrrpInstanceName(ip)}.priority`), priorityFileText(priority))
     this.#priorities.set(ip, priority)
   }
 
@@ -242,7 +242,7 @@ export class Keepalived {
     this.memory.text = text
     this.memory.instances = {}
     for (const instance of instances) {
-      const name = toInstanceName(instance.ip)
+      const name = toVrrpInstanceName(instance.ip)
       const json = JSON.stringify(instance)
       this.memory.instances[name] = { isArmed: instance.isArmed, state: before[name]?.state }
       if (this.#instanceJson.get(name) !== json) this.#changedAtMs.set(name, this.#deps.clock.nowMs())

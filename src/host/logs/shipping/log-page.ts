@@ -37,7 +37,7 @@ const FILE_TIME_LAG_MS = 20
 const UNREAD_WAIT_MS_MAX = 3_000
 
 /** Reads the next records of a log. A page never ends inside a stack trace. */
-export function readPagePart(reader: LogReader, factory: RecordFactory, query: PartQuery): PagePart {
+export function readNextRecords(reader: LogReader, factory: RecordFactory, query: PartQuery): PagePart {
   const { generation } = reader
   const records: LogRecord[] = []
   let offset = resolveResumeOffset(generation, query.after)

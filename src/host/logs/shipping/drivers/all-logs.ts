@@ -4,7 +4,7 @@ import { ACCESS_LOG } from '../../drivers/logs.ts'
 import type { LogRecord, SinkStatus } from '../../record.ts'
 import type { LogSource, SourcePage } from '../../sink.ts'
 import type { HostLogs } from '../host-logs.ts'
-import { type PagePart, readPagePart } from '../log-page.ts'
+import { type PagePart, readNextRecords } from '../log-page.ts'
 import {
   formatPositions,
   HISTORY,
@@ -88,7 +88,7 @@ export class AllLogs implements LogSource<LogRecord> {
       const query = { after: before.get(log), bytesMax: bytes < 2 * PAGE_BYTES ? roomBytes : 0, wallMs }
       const read = () =>
         this.#withReader(log, reader =>
-          readPagePart(reader, new RecordFactory(this.#host, log, reader.generation), query),
+          readNextRecords(reader, new RecordFactory(this.#host, log, reader.generation), query),
         )
       // Limit the share of the agent's time that is spent reading each log. The access log is exempt,
       // because it contains the requests of all applications.
