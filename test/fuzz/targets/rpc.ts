@@ -75,7 +75,7 @@ const backend: RpcBackend = {
       yield { kind: 'response', from: 'web-1', payload: text('1.5') } as const
     })(),
   coordinate: () => ({ vec: [0, 0, 0, 0, 0, 0, 0, 0], error: 1.5, adjustment: 0, height: 1e-5 }),
-  runKeyOperation: async () => ({
+  keys: async () => ({
     error: '',
     keys: { 'EBESExQVFhcYGRobHB0eHw==': 2 },
     messages: {},
