@@ -164,11 +164,19 @@ async function hacked(): Promise<void> {
       assert.match(await hack('blog', script), /cloud-key/)
     assert.match(await hack('shop', connect(80)), /refused/)
   })
-  await check('sessions of PHP outlast a deploy, and no file outlasts --clean', async () => {
-    assert.equal(await hack('blog', 'cat /var/lib/php/sessions/blog-file'), 'blog-file')
-    await type('blog', 'deploy', '--clean', '--canary-time=0')
-    assert.equal(await host.sh('find /var /tmp /run /dev /srv -name blog-file'), '')
-  })
+  await check(
+    'sessions of PHP outlast a deploy, and --clean leaves files only in a snapshot',
+    async () => {
+      assert.equal(await hack('blog', 'cat /var/lib/php/sessions/blog-file'), 'blog-file')
+      await type('blog', 'deploy', '--clean', '--canary-time=0')
+      const found = await host.sh('find /var /tmp /run /dev /srv -name blog-file')
+      assert.match(
+        found,
+        /^\/var\/lib\/muster\/apps\/blog\/volumes\/snapshots\/\w+\/files\/tmp\/blog-file$/,
+      )
+      assert.match(await hack('blog', `cat ${found} 2>&1`), /No such file|Permission denied/)
+    },
+  )
   await check('/dev/shm has a size, and notify names who fills it', async () => {
     // A quarter of this machine's memory is too much for a test.
     assert.match(await hack('blog', 'grep /dev/shm /proc/mounts | tail -n 1'), /size=/)
