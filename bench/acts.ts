@@ -1,4 +1,7 @@
-/** Servers that join, leave and crash, in both chains: until HAProxy's traffic has followed. */
+/**
+ * Measures how long HAProxy's traffic takes to follow a server that joins, leaves or crashes, both with
+ * Muster and with the hand-made setup.
+ */
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
@@ -9,24 +12,24 @@ import { crashAll, untilIn, untilOut, untilServing } from './traffic.ts'
 import { bareLoopback } from '../test/harness/namespaces.ts'
 
 const NET = '127.0.61'
-/** Where a joining agent believes the balancer to be. */
+/** The host of the relay, which a joining agent uses in place of the load balancer's address. */
 const RELAY_HOST = 90
 const JOINS = 7
 const CRASH_SERVERS = 5
 const CRASH_ROUNDS = 2
 const SETTLE_MS = 3_000
-/** Always serves; the balancer is 1. */
+/** The server that stays in rotation the whole time. Host 1 is the load balancer. */
 const STEADY = 10
 const FIRST_JOINING = 11
 const FIRST_CRASHING = 31
 
-/** Milliseconds of each repetition. */
+/** The duration of each repetition, in milliseconds. */
 interface Times {
   readonly join: number[]
   /** The same joins, timed from the first connection that the agent made to the cluster. */
   readonly joinFromPushPull: number[]
   readonly leave: number[]
-  /** Leaves of the servers that crashed before; Muster supervises their web processes. */
+  /** The leave times of the servers from the crash test, whose web processes Muster supervises. */
   readonly leaveSupervised: number[]
   readonly crash: number[]
 }
@@ -51,7 +54,8 @@ async function timesOf(make: Make, before: number, bench: Bench): Promise<Times>
   await using chain = new Chain(make, bareLoopback(NET, before), join(bench.directory, make))
   chain.startBalancer()
   await chain.web(STEADY)
-  await chain.untilBalancing() // by hand, who joins before has joined nobody
+  // In the hand-made setup, an agent that starts before the load balancer's agent fails to join.
+  await chain.untilBalancing()
   chain.agent(STEADY)
   await untilIn(chain, chain.ip(STEADY))
   bench.note(`${make}: ${JOINS} servers join and leave`)
@@ -62,7 +66,7 @@ async function timesOf(make: Make, before: number, bench: Bench): Promise<Times>
   return times
 }
 
-/** Starts an agent and stops it again, with its web server listening all the time. */
+/** Times an agent's join and leave. The host's web server listens throughout. */
 async function joinAndLeave(chain: Chain, host: number, times: Times): Promise<void> {
   const ip = chain.ip(host)
   await chain.web(host)
@@ -75,7 +79,7 @@ async function joinAndLeave(chain: Chain, host: number, times: Times): Promise<v
   times.join.push(joinMs)
   times.joinFromPushPull.push(startedAtMs + joinMs - relay.firstAtMs)
   await pause(500)
-  agent.child.kill('SIGINT') // both leave on it
+  agent.child.kill('SIGINT') // both Muster and Serf leave the cluster on SIGINT
   times.leave.push(await untilOut(chain, ip))
   await ended(agent, 20_000)
 }
@@ -85,7 +89,7 @@ async function crashAndLeave(chain: Chain, times: Times): Promise<void> {
   const servers = await Promise.all(hosts.map(host => chain.crashable(host)))
   const ips = servers.map(server => server.ip)
   await untilServing(chain, ips)
-  await pause(SETTLE_MS) // joined in two batches, they cause two reloads
+  await pause(SETTLE_MS) // servers that join in two batches cause two reloads
   for (let round = 0; round < CRASH_ROUNDS; round++) {
     await untilServing(chain, ips)
     times.crash.push(...(await crashAll(chain, servers)))

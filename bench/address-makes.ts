@@ -1,4 +1,7 @@
-/** Balancers that share an address: by Muster, or by keepalived and HAProxy with static files. */
+/**
+ * Two setups of load balancers that share a virtual IP: Muster, and keepalived with a statically
+ * configured HAProxy.
+ */
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { apiRequest } from '../src/cluster/api/index.ts'
@@ -9,21 +12,24 @@ import { programPath, TRANSFER_APP } from '../test/harness/programs.ts'
 import type { TestProcess } from '../test/harness/test-process.ts'
 import { until } from '../test/harness/wait.ts'
 
-/** Two balancers run at first. The others are added one by one. */
+/** The total number of load balancers. Two run at first, and the rest are added one at a time. */
 export const BALANCERS = 5
 const SERVER_HOST = 11
 
-/** Balancers are named by their hosts: 1, 2 … */
+/** One of the setups to compare. Load balancers are identified by host number, starting at 1. */
 export interface Make extends AsyncDisposable {
   readonly tier: AddressTier
-  /** Starts the next balancer, and waits until it may hold the address. */
+  /** Starts the next load balancer, and waits until it is ready to take over the virtual IP. */
   add(): Promise<void>
-  /** Waits until each balancer could take the address. @returns the active balancer */
+  /**
+   * Waits until every load balancer is ready to hold the virtual IP.
+   * @returns the host number of the active load balancer
+   */
   untilSteady(): Promise<number>
   boot(host: number): Promise<void>
-  /** Starts what has been killed or stopped, unless the make does that itself. */
+  /** Restarts the processes that were killed or stopped, unless the setup does so by itself. */
   repair(host: number): void
-  /** Moves the address away from its active balancer, as an operator would. */
+  /** Moves the virtual IP away from the active load balancer, as an operator would. */
   move(host: number): Promise<void>
 }
 
@@ -124,7 +130,7 @@ export class StaticMake implements Make {
     const file = (name: string, text?: string) => {
       const path = join(this.tier.directory, `${host}-${name}`)
       if (text === undefined)
-        rmSync(path, { force: true }) // an old pid file could name a new process
+        rmSync(path, { force: true }) // the PID in a stale file may have been reused
       else writeFileSync(path, text)
       return path
     }
@@ -156,7 +162,9 @@ export class StaticMake implements Make {
     }
   }
 
-  /** `systemctl stop keepalived` is the usual way. */
+  /**
+   * Stops keepalived, because operators usually move the virtual IP with `systemctl stop keepalived`.
+   */
   async move(host: number): Promise<void> {
     await this.tier.signal(`keepalived-${host}`, 'TERM', host)
     await this.#running.get(host)?.keepalived?.exited

@@ -1,4 +1,7 @@
-/** A shared address: gaps, planned moves and new balancers, beside keepalived and HAProxy with static files. */
+/**
+ * Measures the downtime of a virtual IP during failovers and switchovers, and the time to add a load
+ * balancer. Compares Muster with keepalived and a statically configured HAProxy.
+ */
 import { execFile } from 'node:child_process'
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
@@ -23,11 +26,17 @@ const FAULT_ROUNDS = 5
 const MOVE_ROUNDS = 3
 const ASK_EVERY_MS = 5
 const SETTLE_MS = 500
-/** A download that has lost its balancer gets no packet that says so. */
+/**
+ * A transfer counts as broken once it is this much overdue. The timeout is needed because no packet
+ * tells a download that its load balancer is gone.
+ */
 const SILENCE_MS = 2000
 /** systemd's default `RestartSec`. */
 const RESTART_MS = 100
-/** The port of an HAProxy that answers by itself, so that the kernel's part of a request is large. */
+/**
+ * The port of an HAProxy that answers requests itself, so that the kernel accounts for a large share of
+ * each request's cost.
+ */
 const QUICK_PORT = 8081
 const WRK_S = 2
 const HOOK_AIM_MS = 3_000
@@ -35,7 +44,7 @@ const HOOK_AIM_MS = 3_000
 interface Figures {
   readonly powerLossMs: number[]
   readonly deathMs: number[]
-  /** HAProxy's death, if it is started again soon. */
+  /** The downtime when HAProxy is killed and then restarted after `RESTART_MS`. */
   readonly restartMs: number[]
   readonly moveMs: number[]
   readonly broken: number[]
@@ -115,7 +124,10 @@ async function measure(bench: Bench, name: 'muster' | 'static', started: Make): 
   return figures
 }
 
-/** Does something to the active balancer, and repairs it when the site answers again. @returns the gap, ms */
+/**
+ * Applies `act` to the active load balancer, and repairs that host once the site responds again.
+ * @returns the downtime in milliseconds
+ */
 async function gapOf(
   make: Make,
   act: (host: number) => Promise<void>,
@@ -134,7 +146,10 @@ async function gapOf(
   return gapMs
 }
 
-/** The hook's gratuitous ARP stands for the provider. Chromium has a connection to the host that dies. */
+/**
+ * Measures failover with a hook, which sends a gratuitous ARP in place of calling a hosting provider.
+ * Chromium has an open connection to the host that loses power.
+ */
 async function hookRounds(bench: Bench): Promise<Record<'callMs' | 'pageMs', number[]>> {
   const calls = join(bench.directory, 'calls')
   const hook = `[ $MUSTER_ACTION != activate ] || { echo $MUSTER_NODE $(date +%s%3N) >>${calls}; ${programPath('arping')} -qU -c 1 -I data $MUSTER_ADDRESS; }`
@@ -171,7 +186,11 @@ async function hookRounds(bench: Bench): Promise<Record<'callMs' | 'pageMs', num
   return { callMs, pageMs }
 }
 
-/** A WebSocket on the former active balancer keeps Muster's own table loaded. @returns µs for each request */
+/**
+ * Measures what Muster's nftables forwarding table adds to the cost of a request. An open WebSocket on
+ * the previously active load balancer keeps the table loaded.
+ * @returns the microseconds per request, with and without the table
+ */
 async function tableCost(bench: Bench): Promise<Record<'loaded' | 'bare', number[]>> {
   await using make = await MusterMake.start()
   const { tier } = make

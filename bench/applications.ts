@@ -1,4 +1,7 @@
-/** Measures what more applications on two hosts cost. Each has `web`, a worker and two names. The peer is Muster with one application. */
+/**
+ * Measures the cost of running many applications on two hosts, compared with running one. Each
+ * application has a web service, a worker and two domains.
+ */
 import { execFileSync } from 'node:child_process'
 import { chmodSync, readFileSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
@@ -19,12 +22,12 @@ const HOSTS = [1, 2]
 const SIZES = [1, 50]
 const NAMES = Array.from({ length: Math.max(...SIZES) }, (_, index) => `app${index}`)
 const ROUNDS = { deploys: 3, crashes: 9 }
-/** Node shrinks its heap once after about 30 s of rest. */
+/** Node.js shrinks its heap once, after about 30 s of being idle. */
 const SETTLE_MS = 45_000
 const MEASURE_MS = 30_000
 /** In each of these rounds, all 50 applications are deployed. */
 const GROWTH_ROUNDS = 4
-/** A deploy mostly waits for its worker. */
+/** Deploys can overlap, because each one spends most of its time waiting for its worker. */
 const DEPLOYS_AT_ONCE = 5
 
 const CRASH = 'until a crashed replica is out; ms'
@@ -74,14 +77,15 @@ export async function growthTable(bench: Bench): Promise<void> {
 }
 
 async function openFleet({ directory }: Bench): Promise<DeployTier> {
-  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the applications' users must pass it
+  // The applications' users must be able to traverse this run's private temporary directory.
+  chmodSync(tmpdir(), 0o711)
   const fleet = await DeployTier.open(HOSTS)
   const hostsFile = join(directory, 'hosts')
   writeFileSync(
     hostsFile,
     NAMES.map(name => `${fleet.tier.ip(1)} ${name}.test www.${name}.test\n`).join(''),
   )
-  execFileSync('mount', ['--bind', hostsFile, '/etc/hosts']) // only in the benchmark's namespace
+  execFileSync('mount', ['--bind', hostsFile, '/etc/hosts']) // only in this mount namespace
   return fleet
 }
 
@@ -97,7 +101,7 @@ async function add(fleet: DeployTier, name: string): Promise<void> {
   await deploy(fleet, name)
 }
 
-/** @returns seconds */
+/** Deploys a new commit of an application, and returns the duration in seconds. */
 async function deploy(fleet: DeployTier, name: string): Promise<number> {
   fleet.commit(name, String(Date.now()), TINY_APP)
   const startMs = performance.now()
@@ -106,21 +110,26 @@ async function deploy(fleet: DeployTier, name: string): Promise<number> {
   return (performance.now() - startMs) / 1_000
 }
 
-/** Kills an application's replica on the host that is no balancer. @returns ms until the balancer has taken it out */
+/**
+ * Kills an application's replica on the host that isn't the load balancer.
+ * @returns the milliseconds until the load balancer took the replica out of rotation
+ */
 async function crash(fleet: DeployTier, name: string): Promise<number> {
   const pool = `${name}_web`
   const isInTraffic = async () => {
     const { hosts } = await apiRequest(fleet.agent(1).socket, 'GET /internal/in-traffic', { pool })
     return hosts.some(host => host.name === 'host-2')
   }
-  await pause(12_000) // a replica that crashes sooner again is replaced elsewhere
+  // A replica that crashes again sooner than this would be replaced on another host.
+  await pause(12_000)
   await eventually(isInTraffic, Boolean)
   const { services } = await fleet.agent(2).status()
   const inner = services.find(service => service.pool === pool && service.state === 'ready')?.pid
   const pid = outerPid(fleet, 2, inner)
   const startMs = Date.now()
   process.kill(pid, 'SIGKILL')
-  // The receipt has the time. Asking again and again would take the agent's time, and more with more pools.
+  // Read the time from the receipt, because polling would slow the agent down, especially with many
+  // pools.
   await pause(1_000)
   const history = await apiRequest(fleet.agent(1).socket, 'GET /v1/history', {
     since: startMs,
@@ -148,7 +157,10 @@ async function atRest(fleet: DeployTier): Promise<Figures> {
   )
 }
 
-/** Cuts the power of both hosts. @returns the seconds from their boot until each application answers */
+/**
+ * Cuts the power to both hosts, and boots them again.
+ * @returns the seconds from the boot until every application responds
+ */
 async function boot(fleet: DeployTier, names: readonly string[]): Promise<number> {
   for (const host of HOSTS) await fleet.machines.cutPower(host)
   const startMs = performance.now()
@@ -176,7 +188,7 @@ export async function agentPid(fleet: DeployTier, host: number): Promise<number>
   return outerPid(fleet, host, (await fleet.agent(host).status()).pid)
 }
 
-/** Returns the pid that a process of a host has here. */
+/** Translates a PID in a host's PID namespace to the PID in the benchmark's namespace. */
 function outerPid(fleet: DeployTier, host: number, inner: number | undefined): number {
   const isIt = (pid: string) =>
     new RegExp(`^NSpid:.*\\s${inner}$`, 'm').test(readFileSync(`/proc/${pid}/status`, 'utf8'))

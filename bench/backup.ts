@@ -1,4 +1,7 @@
-/** Backs 1 GB of PostgreSQL, 100 MB of SQLite and 10,000 files up, and restores them. The peer is the bare dump and restic, by hand. */
+/**
+ * Measures backing up and restoring 1 GB of PostgreSQL data, 100 MB of SQLite data and 10,000 files.
+ * Compares Muster with running the database dumps and restic by hand.
+ */
 import { execFile } from 'node:child_process'
 import { chmodSync, existsSync, readFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -50,7 +53,8 @@ const RESTORE = `$db createdb copy; restic dump --tag db latest stdin | $db psql
   restic restore --tag files latest --target restored; $db psql -c CHECKPOINT; sync`
 
 export async function backupTable(bench: Bench): Promise<void> {
-  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the applications' users must pass it
+  // The applications' users must be able to traverse this run's private temporary directory.
+  chmodSync(tmpdir(), 0o711)
   await using fleet = await DeployTier.open(HOSTS)
   const engines = new HostEngines(fleet.tier)
   try {
@@ -87,7 +91,8 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
   }
   await measure('filling', () => byHand(FILL))
   const rest = await measure('at rest', () => pause(10_000))
-  // Both hosts have the same cores here, so the other one waits with its pull.
+  // The two hosts share this machine's cores, so hold back the backup host's pull until the backup is
+  // done.
   const lock = await waitForLock(`${folderOn(1)}/backups/lock`, Infinity, systemClock)
   const backup = await measure('backup', () => runTasks(fleet, 2, 'shop'))
   lock?.release()
@@ -123,7 +128,7 @@ async function measureUnchanged(fleet: DeployTier, bench: Bench): Promise<void> 
   }
   await round()
   const pid = await agentPid(fleet, 2)
-  // The fields 14 to 17 have the time of a process and of its children, in 10 ms.
+  // Fields 14 to 17 hold the CPU time of the process and its children, in ticks of 10 ms.
   const cpuMs = () =>
     readFileSync(`/proc/${pid}/stat`, 'utf8')
       .replace(/.*\) /, '')
@@ -162,7 +167,7 @@ async function whileVisited(fleet: DeployTier, pids: readonly number[], work: ()
   }
 }
 
-/** Host 2 makes snapshots, and host 1 pulls. */
+/** Runs a host's backup tasks to completion. Host 2 makes snapshots, and host 1 pulls them. */
 async function runTasks(
   fleet: DeployTier,
   host: number,

@@ -1,16 +1,19 @@
-/** A table's own directory, and its ways to report progress. */
+/** What a benchmark gets from the runner: a directory, and ways to report progress and results. */
 export interface Bench {
-  /** Exists, is the table's own, and is removed afterwards. */
+  /** An existing directory that only this benchmark uses. It is removed after the run. */
   readonly directory: string
-  /** The length of the load in the table `memory`. */
+  /** How long the `memory` benchmark sends traffic. */
   readonly minutes: number
-  /** Reports a cost of Muster, divided by that of a peer, for `--check` and `--record`. */
+  /** Reports Muster's cost divided by the cost of a baseline, for `--check` and `--record`. */
   ratio(name: string, value: number): void
-  /** Says what is being done now. */
+  /** Prints a progress message. */
   note(text: string): void
-  /** Shows each repetition, if that was asked for. */
+  /** Prints the result of each repetition, if `--each` was given. */
   each(name: string, values: unknown): void
 }
 
-/** Measures, and prints its rows. Loopback addresses and ports are all free, and end with the run. */
+/**
+ * A benchmark, which takes its measurements and prints them as a table. It can use any loopback address
+ * and port, because the run has its own network namespace.
+ */
 export type Table = (bench: Bench) => Promise<void>

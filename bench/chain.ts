@@ -1,4 +1,7 @@
-/** A balancer and its servers, joined by gossip: by Muster, or by what people put together by hand. */
+/**
+ * A load balancer and servers that find each other through gossip, using either Muster or a typical
+ * hand-made setup of Serf, shell scripts and HAProxy.
+ */
 import { once } from 'node:events'
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join, resolve } from 'node:path'
@@ -23,20 +26,23 @@ export type Make = 'muster' | 'hand-made'
 export interface Crashable {
   readonly ip: string
   readonly agent: TestProcess
-  /** The pid of its web process, now. */
+  /** Returns the current PID of the web process. */
   webPid(): Promise<number>
-  /** Starts the web process again where nobody else does. */
+  /** Restarts the web process, unless Muster supervises it. */
   revive(): void
 }
 
-/** The steps of a benchmark on a tier, for either make. */
+/** Runs the steps of a benchmark on a tier, with either Muster or the hand-made setup. */
 export class Chain implements AsyncDisposable {
   readonly make: Make
   readonly #tier: Tier
   readonly #supervising: TestProcess[] = []
   #balancer: TestProcess | undefined
 
-  /** @param hosts its own. What a killed agent of another chain leaves running still has its addresses */
+  /**
+   * @param hosts must not be shared with another chain, because the processes that a killed agent
+   * leaves running still hold their addresses
+   */
   constructor(make: Make, hosts: TierHosts, directory: string) {
     this.make = make
     this.#tier = new Tier(hosts, PORTS, directory)
@@ -47,12 +53,12 @@ export class Chain implements AsyncDisposable {
     return `http://${this.ip(BALANCER_HOST)}:8080/`
   }
 
-  /** HAProxy's socket for commands. */
+  /** The path of HAProxy's admin socket. */
   get adminSocket(): string {
     return join(this.#tier.directory, this.make === 'muster' ? 'lb/r/haproxy.sock' : 'haproxy.sock')
   }
 
-  /** The balancer's agent. */
+  /** The load balancer's agent. */
   get balancer(): TestProcess {
     if (this.#balancer === undefined) throw new Error(`${this.make}: no balancer has been started`)
     return this.#balancer
@@ -66,7 +72,10 @@ export class Chain implements AsyncDisposable {
     this.#balancer = this.make === 'muster' ? this.#musterBalancer() : this.#handMadeBalancer()
   }
 
-  /** Waits until HAProxy answers or, by hand, where it starts with the first server, until the agent runs. */
+  /**
+   * Waits until HAProxy responds. The hand-made setup only starts HAProxy once it handles a join, so
+   * for that setup this waits until the Serf agent is running.
+   */
   async untilBalancing(): Promise<void> {
     const isByHand = this.make === 'hand-made'
     await eventually(
@@ -76,7 +85,10 @@ export class Chain implements AsyncDisposable {
     )
   }
 
-  /** Counts the failed members that the balancer's agent knows; by hand, failures since its start. */
+  /**
+   * Counts the members that the load balancer's agent considers failed. For the hand-made setup, it
+   * counts all failures since the agent started.
+   */
   async failed(): Promise<number> {
     if (this.make === 'hand-made') return this.balancer.output.split('EventMemberFailed').length - 1
     const status: AgentStatus = await apiRequest(
@@ -86,7 +98,7 @@ export class Chain implements AsyncDisposable {
     return status.members.failed
   }
 
-  /** A web server that listens, without an agent. */
+  /** Starts a web server without an agent, and waits until it responds. */
   async web(host: number): Promise<TestProcess> {
     const web = this.webStarting([host])
     await eventually(
@@ -96,7 +108,10 @@ export class Chain implements AsyncDisposable {
     return web
   }
 
-  /** One web server on all of these hosts, which have to be one; it may not listen yet. */
+  /**
+   * Starts one web server process for all of `hosts`, which must be addresses of the same machine.
+   * Doesn't wait for it to listen.
+   */
   webStarting(hosts: readonly number[]): TestProcess {
     return this.#tier.spawn(
       [process.execPath, WEB],
@@ -106,9 +121,9 @@ export class Chain implements AsyncDisposable {
   }
 
   /**
-   * An agent with nothing but a role, by the same flags in both chains.
-   * @param host joins the balancer's host, unless it is that itself
-   * @param joins address and port to join instead
+   * Starts an agent that has only a role tag, using the same flags for Muster and Serf.
+   * @param host the agent's host. Unless it is the load balancer's host, the agent joins the cluster
+   * @param joins the address and port to join. Defaults to the load balancer
    */
   agent(host: number, joins = `${this.ip(BALANCER_HOST)}:7946`): TestProcess {
     const own = join(this.#tier.directory, `n${host}`)
@@ -127,7 +142,10 @@ export class Chain implements AsyncDisposable {
     return this.#tier.spawn([...program, ...flags, ...joined], env, host)
   }
 
-  /** A server with an agent, whose web process is there to be killed; Muster supervises it, by hand nobody does. */
+  /**
+   * Starts an agent and a web process that the benchmark can kill. Muster supervises the web process,
+   * while in the hand-made setup nothing does.
+   */
   async crashable(host: number): Promise<Crashable> {
     if (this.make === 'muster') return this.#supervised(host)
     let web = await this.web(host)
@@ -140,7 +158,8 @@ export class Chain implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    for (const agent of this.#supervising) agent.child.kill('SIGTERM') // killed, it would leave its services running
+    // Use SIGTERM, because an agent that gets SIGKILL leaves its services running.
+    for (const agent of this.#supervising) agent.child.kill('SIGTERM')
     const stopped = Promise.all(this.#supervising.map(agent => agent.exited))
     await Promise.race([stopped, pause(STOP_MS, undefined, { ref: false })])
     await this.#tier[Symbol.asyncDispose]()
@@ -197,7 +216,10 @@ export class Chain implements AsyncDisposable {
   }
 }
 
-/** Waits for the end of a process that was told to end. @throws when it takes longer than `withinMs` */
+/**
+ * Waits for a process to exit after it was told to stop.
+ * @throws if that takes longer than `withinMs`
+ */
 export async function ended(started: TestProcess, withinMs: number): Promise<void> {
   if (started.child.exitCode !== null || started.child.signalCode !== null) return
   await once(started.child, 'exit', { signal: AbortSignal.timeout(withinMs) })

@@ -1,4 +1,4 @@
-/** A large cluster of agents that a benchmark asks by RPC, over connections that stay open. */
+/** A large cluster of agents, which a benchmark queries over persistent RPC connections. */
 import { connectRpc, type RpcClient } from '../src/gossip/serf/index.ts'
 import type { AgentKind } from '../test/harness/members.ts'
 import { bareLoopback } from '../test/harness/namespaces.ts'
@@ -66,7 +66,7 @@ export class MeasuredCluster extends Tier {
     }
   }
 
-  /** Makes an agent join host 1. Resolves when it has. */
+  /** Makes an agent join host 1, and resolves once it has joined. */
   async join(host: number): Promise<void> {
     await (await this.client(host)).join([this.gossip(1)])
   }
@@ -82,9 +82,9 @@ export class MeasuredCluster extends Tier {
   }
 
   /**
-   * Waits until all agents with a connection see `size` members alive. Gossip may miss a member,
-   * and the next push/pull may be minutes away. So an agent that still misses a member after a
-   * while joins again.
+   * Waits until every connected agent sees `size` alive members. Gossip can miss a member, and the next
+   * push/pull may be minutes away, so an agent that is still missing a member after a while joins
+   * again.
    */
   async untilWhole(size: number): Promise<void> {
     for (let i = 1; ; i++) {

@@ -1,4 +1,4 @@
-/** The parts that the tables about CPU time and memory share. */
+/** Helpers shared by the benchmarks that measure CPU time and memory. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,10 @@ import { write } from './proxies.ts'
 
 export const SERVER_HOSTS = [11, 12, 13]
 
-/** A tier whose agents run on the Node of the Debian package, and whose processes the benchmark can see. */
+/**
+ * A tier whose agents use the Node.js from Muster's Debian package, and whose processes the benchmark
+ * can see in `/proc`.
+ */
 export class CostTier extends Tier {
   constructor({ directory }: Bench) {
     super(bareLoopback(), PORTS, directory)
@@ -21,7 +24,10 @@ export class CostTier extends Tier {
     this.defaultKey = CLUSTER_KEY
   }
 
-  /** Starts one Node process that answers as three servers. `from` is the setting of a pool that lists them. */
+  /**
+   * Starts one Node.js process that acts as three servers. The result's `from` is the pool setting that
+   * lists these servers.
+   */
   startServers() {
     const ips = SERVER_HOSTS.map(host => this.ip(host))
     const { identity } = this.spawn([process.execPath, join(import.meta.dirname, 'web.mjs')], {
@@ -32,7 +38,10 @@ export class CostTier extends Tier {
     return { pid: identity.pid, addresses, from }
   }
 
-  /** Starts a server behind a tunnel, in a network of its own. `tunnel` is the pid of the balancer's end. */
+  /**
+   * Starts a server in its own network namespace, behind a WireGuard tunnel. `pids.tunnel` is the
+   * wireguard-go process at the load balancer's end.
+   */
   async startFarServer() {
     const server = this.spawn(
       [
@@ -82,7 +91,10 @@ export class CostTier extends Tier {
   }
 }
 
-/** Waits until all pools of a balancer are in traffic, and returns its processes. */
+/**
+ * Waits until all servers of a load balancer's pools are in rotation, and returns the PIDs of its agent
+ * and of HAProxy's master and worker.
+ */
 export async function pidsOf(
   balancer: TierAgent,
 ): Promise<Record<'agent' | 'master' | 'worker', number>> {

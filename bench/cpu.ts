@@ -1,7 +1,10 @@
 /** Reads the CPU time and the memory of processes from `/proc`. */
 import { readdirSync, readFileSync } from 'node:fs'
 
-/** Milliseconds of CPU time of all threads, from the scheduler's account, which is finer than the ticks of `stat`. */
+/**
+ * Returns the CPU time of all of a process's threads, in milliseconds. It reads `schedstat`, which is
+ * more precise than the clock ticks in `stat`.
+ */
 export function cpuMs(pid: number): number {
   const threads = readdirSync(`/proc/${pid}/task`)
   const ns = threads.map(id =>
@@ -10,7 +13,7 @@ export function cpuMs(pid: number): number {
   return ns.reduce((sum, threadNs) => sum + threadNs, 0) / 1e6
 }
 
-/** A size of `status`, such as `VmRSS`, in MiB. */
+/** Reads a size such as `VmRSS` from `/proc/PID/status`, in MiB. */
 export function statusMib(pid: number, key: string): number {
   const text = readFileSync(`/proc/${pid}/status`, 'utf8')
   return Number(new RegExp(`^${key}:\\s+(\\d+) kB`, 'm').exec(text)?.[1]) / 1024

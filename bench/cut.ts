@@ -1,4 +1,7 @@
-/** A server host whose cables are cut: until HAProxy sends it no more requests, and until the cluster marks it failed. */
+/**
+ * Disconnects a server's host from the network, and measures the time until HAProxy stops sending it
+ * requests and until the cluster marks it as failed.
+ */
 import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { Scope } from '../src/base/tools/index.ts'
@@ -10,16 +13,19 @@ import { serving } from './haproxy.ts'
 import { head, row } from './table.ts'
 import { untilServing } from './traffic.ts'
 
-/** Rigs side by side, one cut in each chain of each: a cut is 10 s of waiting, and the next one needs a whole cluster. */
+/**
+ * The number of rigs that run in parallel. Each chain of a rig is disconnected only once, because a
+ * measurement takes 10 s of waiting and the next one would need an intact cluster.
+ */
 const RIGS = 4
-/** Hosts in each chain: the balancer is 1, the others serve. */
+/** The number of hosts in each chain. Host 1 is the load balancer, and the others are servers. */
 const HOSTS = 4
 const CUT_HOST = 4
 const SETTLE_MS = 5_000
 const POLL_MS = 20
 const TIMEOUT_MS = 60_000
 
-/** Milliseconds since the cut. */
+/** Times in milliseconds since the host was disconnected. */
 interface Outcome {
   readonly out: number
   readonly failed: number
@@ -29,7 +35,8 @@ export async function cutTable(bench: Bench): Promise<void> {
   bench.note(`${RIGS} times ${2 * HOSTS} hosts with cables`)
   await using scope = new Scope()
   const rigs = await Promise.all(Array.from({ length: RIGS }, (_, n) => rigOf(n, bench, scope)))
-  await pause(SETTLE_MS) // joined in two batches, they cause two reloads by hand
+  // In the hand-made setup, servers that join in two batches cause two reloads.
+  await pause(SETTLE_MS)
   bench.note('cutting')
   const [ours, theirs] = await Promise.all([
     Promise.all(rigs.map(rig => cut(rig.hosts, rig.muster, CUT_HOST))),
@@ -58,7 +65,7 @@ interface Rig {
   readonly handMade: Chain
 }
 
-/** Both chains on one pair of bridges, each with a cluster of its own. */
+/** Starts Muster and the hand-made setup on the same pair of bridges, as two separate clusters. */
 async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
   const hosts = scope.use(
     await Machines.open(Array.from({ length: 2 * HOSTS }, (_, index) => index + 1)),
@@ -70,7 +77,8 @@ async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
   const servers = Array.from({ length: HOSTS - 1 }, (_, index) => index + 2)
   for (const chain of [muster, handMade]) {
     chain.startBalancer()
-    await chain.untilBalancing() // by hand, who joins before has joined nobody
+    // In the hand-made setup, an agent that starts before the load balancer's agent fails to join.
+    await chain.untilBalancing()
     for (const host of servers) {
       chain.webStarting([host])
       chain.agent(host)
@@ -87,7 +95,7 @@ async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
   return { hosts, muster, handMade }
 }
 
-/** @param host the number, on the rig, of the chain's host 4 */
+/** @param host the host to disconnect, numbered within the whole rig rather than within the chain */
 async function cut(hosts: Machines, chain: Chain, host: number): Promise<Outcome> {
   const startedAtMs = performance.now()
   await hosts.network.cutLink(host)
@@ -104,7 +112,10 @@ async function cut(hosts: Machines, chain: Chain, host: number): Promise<Outcome
   return times
 }
 
-/** Some of the hosts, for one chain. They stay when it ends. @param before the number of hosts to skip */
+/**
+ * Returns a subset of the hosts for one chain. Disposing of the chain leaves the hosts running.
+ * @param before the number of hosts to skip
+ */
 function shareOf(hosts: Machines, before: number): TierHosts {
   return {
     ip: host => hosts.ip(before + host),

@@ -1,6 +1,7 @@
 /**
- * A changed line reaches two hosts under load, with a worker and without one. The time is what the user waits.
- * In a second table, Next.js reaches three hosts, for the cost of its builds.
+ * Measures how long you wait for a one-line change to be deployed to two hosts under load, with and
+ * without a worker. A second benchmark deploys Next.js to three hosts, to measure the cost of its
+ * builds.
  */
 import { chmodSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -19,12 +20,13 @@ const WEB = { command: 'node app.js', ready: { http: '/' }, domains: '*' }
 
 interface Round {
   readonly seconds: number
-  /** The bytes that the last host has received, with SSH's own. */
+  /** The amount of data that the last host received, including SSH's overhead. */
   readonly kilobytes: number
 }
 
 export async function deployTable(bench: Bench): Promise<void> {
-  chmodSync(tmpdir(), 0o711) // it is this run's own folder, and the application's user must pass it
+  // The application's user must be able to traverse this run's private temporary directory.
+  chmodSync(tmpdir(), 0o711)
   const plain = await roundsOf(false)
   const withWorker = await roundsOf(true)
   bench.each('deploy', { plain, withWorker })
@@ -37,7 +39,7 @@ export async function deployTable(bench: Bench): Promise<void> {
   bench.ratio('a deploy: with a worker / without', median(seconds[0]) / median(seconds[1]))
 }
 
-/** Prints the builds and the bytes of the first deploy, and of a changed line. */
+/** Prints the build cost and the data transferred, for the first deploy and for a one-line change. */
 export async function nextjsTable(): Promise<void> {
   chmodSync(tmpdir(), 0o711)
   await using fleet = await DeployTier.open(NEXT_HOSTS)
@@ -69,7 +71,10 @@ export async function nextjsTable(): Promise<void> {
   }
 }
 
-/** Begins to count the bytes of a host's SSH connections. @returns a function that reads the count */
+/**
+ * Starts counting the bytes of a host's SSH connections.
+ * @returns a function that reads the count
+ */
 async function countSsh(fleet: DeployTier, host: number, hooks: readonly ('input' | 'output')[]) {
   const nft = (command: string) => fleet.machines.network.exec(host, 'nft', command)
   for (const hook of hooks) {

@@ -1,4 +1,5 @@
-// The site for the prover's own limit: answers every request with its id, every WebSocket message with itself. HOST, port 3000.
+// The server for the `prover` benchmark. It answers each request with the request's `id` parameter, and
+// echoes each WebSocket message. It listens on port 3000 of the address in `HOST`.
 import { createServer } from 'node:http'
 import { WebSocketServer } from 'ws'
 

@@ -1,6 +1,6 @@
 /**
- * Runs a command in namespaces of its own, so that nothing of it is left behind, not what a killed agent leaves running
- * either, and all loopback addresses and ports are free.
+ * Runs a command in its own namespaces, so that all loopback addresses and ports are free, and so that
+ * no process outlives the run, not even the services of a killed agent.
  */
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -10,9 +10,11 @@ import { join } from 'node:path'
 import { programPath } from '../test/harness/programs.ts'
 
 /**
- * Ends with this process, also when that is killed; SIGINT and SIGTERM end it at once.
- * @param variable is given the path of a directory that is removed afterwards
- * @returns its exit code; 124 when it took longer than `withinS`
+ * Runs the command. It is killed when this process exits or is killed, and immediately on SIGINT or
+ * SIGTERM.
+ * @param variable the environment variable that passes the command a temporary directory, which is
+ * removed afterwards
+ * @returns the command's exit code, or 124 if it took longer than `withinS` seconds
  */
 export async function enclosed(
   argv: readonly string[],
@@ -28,13 +30,16 @@ export async function enclosed(
     '--kill-child',
     '--mount-proc',
   ]
-  const init = ['sh', '-c', `${programPath('ip')} link set lo up && "$@"; exit $?`, 'init'] // stays, and reaps orphans
+  // The shell stays alive as PID 1, so that it reaps orphaned processes.
+  const init = ['sh', '-c', `${programPath('ip')} link set lo up && "$@"; exit $?`, 'init']
   const limited = [programPath('timeout'), '-k', '1', String(withinS), ...argv]
   const env = { ...process.env, [variable]: directory, TMPDIR: directory }
   let stopped: NodeJS.Signals | undefined
   try {
     const command = ['--pdeathsig', 'KILL', ...spaces, ...init, ...limited]
-    // The pipe ends with the last one that has it: the killed take a moment, and would write on into what is removed.
+    // The extra pipe only closes once every process that inherited it has exited. Waiting for that
+    // keeps killed processes, which take a moment to exit, from writing to the directory while it is
+    // removed.
     const child = spawn(programPath('setpriv'), command, {
       env,
       stdio: ['ignore', 'inherit', 'inherit', 'pipe'],
@@ -44,7 +49,7 @@ export async function enclosed(
       stopped = signal
       child.kill('SIGKILL')
     }
-    // Not `once`: Ctrl-C comes twice, from the terminal and by tsx.
+    // Don't use `once`, because Ctrl-C arrives twice: from the terminal, and forwarded by tsx.
     for (const signal of ['SIGINT', 'SIGTERM'] as const) process.on(signal, stop)
     const [code] = (await once(child, 'close')) as [number | null]
     return stopped === undefined ? (code ?? 1) : 128 + constants.signals[stopped]

@@ -1,4 +1,7 @@
-/** A host loses power: the time until N replicas are in traffic again, beside Docker Swarm. */
+/**
+ * Measures the time from a host's power loss until all replicas are in rotation again, and compares it
+ * with Docker Swarm.
+ */
 import { readFileSync } from 'node:fs'
 import { programPath } from '../test/harness/programs.ts'
 import type { Bench } from './bench.ts'
@@ -9,7 +12,7 @@ import { head, row } from './table.ts'
 const ROUNDS = 3
 const REPLICAS = 3
 const SETTLE_MS = 2000
-/** The aim is this time and the application's own start time. */
+/** The target is this time plus the application's own startup time. */
 const AIM_MS = 2000
 
 interface Round {
@@ -37,7 +40,10 @@ function printBesideAim(name: string, rounds: readonly Round[]): void {
   console.log(row("… the application's own start", starts(rounds), []))
 }
 
-/** Each round has a new cluster, because a host that boots again and again is last in line. */
+/**
+ * Each round uses a new cluster, because a host that reboots repeatedly counts as flapping and becomes
+ * the last choice for a replica.
+ */
 async function musterRounds(bench: Bench, kind: 'processes' | 'containers'): Promise<Round[]> {
   const rounds: Round[] = []
   while (rounds.length < ROUNDS) {
@@ -58,7 +64,7 @@ async function musterRounds(bench: Bench, kind: 'processes' | 'containers'): Pro
   return rounds
 }
 
-/** Swarm has no balancer here, so its time ends when the new replica listens. */
+/** Swarm runs without a load balancer here, so its time ends when the new replica starts listening. */
 async function swarmRounds(bench: Bench): Promise<Round[]> {
   await using swarm = await Swarm.start(REPLICAS)
   const rounds: Round[] = []
@@ -79,7 +85,7 @@ async function swarmRounds(bench: Bench): Promise<Round[]> {
   return rounds
 }
 
-/** Why no Docker engine can run here. Undefined if one can. */
+/** Returns the reason why Docker can't run here, or undefined if it can. */
 function dockerObstacle(): string | undefined {
   try {
     for (const program of ['dockerd', 'docker']) programPath(program)

@@ -9,7 +9,10 @@ import { MeasuredCluster } from './cluster.ts'
 import { head, row } from './table.ts'
 
 const SIZES = [3, 50, 200]
-/** Measured agents of each make, as far as the cluster has members; the rest is Serf's. */
+/**
+ * How many Muster agents and how many Serf agents are measured, if the cluster is large enough. All
+ * other members are Serf agents.
+ */
 const MEASURED = 2
 /** About 30 s after its start, Node shrinks its heap once. This takes 100 ms of CPU time. */
 const SETTLE_MS = 45_000
@@ -17,7 +20,7 @@ const MEASURE_MS = 30_000
 
 interface IdleCost {
   readonly rssMib: number
-  /** The part of it that is shared with nobody and backed by no file. */
+  /** The part of the resident memory that is neither shared nor backed by a file. */
   readonly rssAnonMib: number
   /** Milliseconds of CPU time per second. */
   readonly cpuMsPerSecond: number
@@ -34,7 +37,7 @@ export async function idleTable(bench: Bench): Promise<void> {
   print(`… of ${size}, with the Debian package's Node`, costs)
 }
 
-/** Returns the path of the Node that the Debian package brings. The first call needs the network. */
+/** Returns the path of the Node.js bundled with the Debian package. The first call downloads it. */
 export function packagedNode(): string {
   const script = resolve(import.meta.dirname, '../scripts/packaged-node.mjs')
   return join(execFileSync(process.execPath, [script], { encoding: 'utf8' }).trim(), 'bin/node')
@@ -66,19 +69,21 @@ async function costsIn(size: number, bench: Bench, node?: string): Promise<Costs
   const hosts = Array.from({ length: size }, (_, index) => index + 1)
   const serfs = await cluster.startAll('serf', hosts.slice(0, -MEASURED))
   const musters = await cluster.startAll('muster', hosts.slice(-MEASURED))
-  for (const host of hosts.slice(-2 * MEASURED)) cluster.hangUp(host) // an agent that is asked has something to do
+  // Disconnect from the measured agents, because an agent that answers queries isn't idle.
+  for (const host of hosts.slice(-2 * MEASURED)) cluster.hangUp(host)
   await cluster.untilWhole(size)
   cluster.hangUp()
   bench.note(`a cluster of ${size}: measuring`)
   const costs = await idleCosts([...musters, ...serfs.slice(-MEASURED)])
   await cluster.client(size)
-  const { alive } = await cluster.countsOf(size) // of those who were not asked before, as that costs something
+  // Check a measured agent only now, because querying it earlier would have added to its cost.
+  const { alive } = await cluster.countsOf(size)
   if (alive !== size) throw new Error(`a measured agent knew ${alive} of ${size} members`)
   bench.each(`cluster of ${size}`, costs)
   return { ours: costs.slice(0, MEASURED), theirs: costs.slice(MEASURED) }
 }
 
-/** Measures all of them over the same seconds, after some of rest. */
+/** Lets the agents settle, and then measures them all over the same period. */
 async function idleCosts(agents: readonly TestProcess[]): Promise<IdleCost[]> {
   await pause(SETTLE_MS)
   const pids = agents.map(agent => agent.child.pid as number)

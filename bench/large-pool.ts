@@ -1,4 +1,7 @@
-/** Measures a balancer with 5,000 endpoints in one pool or in fifty, behind the real API server of Kubernetes. */
+/**
+ * Measures a load balancer with 5,000 endpoints, in either one pool or fifty, which it discovers from a
+ * real Kubernetes API server.
+ */
 import { execFileSync } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -16,17 +19,23 @@ import { head, row } from './table.ts'
 
 const SLICE_COUNT = 50
 const SLICE_NUMBERS = Array.from({ length: SLICE_COUNT }, (_, slice) => slice)
-/** The controller of Kubernetes fills slices in the same way. */
+/** Kubernetes' own controller also puts 100 endpoints in each EndpointSlice. */
 const PER_SLICE = 100
 const ENDPOINTS = SLICE_COUNT * PER_SLICE
 const CHANGES = 10
-/** Each change meets another moment of the agent's periodic work. */
+/** This pause makes each change arrive at a different phase of the agent's periodic work. */
 const BETWEEN_MS = 730
 const IDLE_MS = 10_000
 const AIM_MS = 250
-/** Slices refuse loopback addresses. These lead to the one listener, inside the benchmark's network. */
+/**
+ * EndpointSlices can't contain loopback addresses, so the benchmark's network namespace routes this
+ * range to the single local listener.
+ */
 const PODS_NET = '10.100.0.0/16'
-/** Takes connections and closes them. Node would be too slow for the checks of all servers. */
+/**
+ * An HAProxy configuration that accepts connections and closes them. Node.js would be too slow to
+ * answer the health checks for all the servers.
+ */
 const LISTENER = 'global\n nbthread 1\n maxconn 4000\nfrontend pods\n bind :3000\n timeout client 5s\n'
 
 export async function largePoolTable(bench: Bench): Promise<void> {
@@ -37,7 +46,7 @@ export async function largePoolTable(bench: Bench): Promise<void> {
   await measure(bench, service, startBalancer(tier, cluster, 1, ['web']))
 }
 
-/** Each pool has one slice. The peer is a balancer that has only the pool that changes. */
+/** Each pool has one EndpointSlice. The baseline is a load balancer with only the pool that changes. */
 export async function manyPoolsTable(bench: Bench): Promise<void> {
   await using tier = new CostTier(bench)
   const cluster = await startCluster(bench, tier)
@@ -51,7 +60,7 @@ export async function manyPoolsTable(bench: Bench): Promise<void> {
     await pause(IDLE_MS)
     const times: number[] = []
     for (let round = 0; round < 4 * CHANGES; round++) {
-      const count = PER_SLICE + 1 - (round % 2) // one is added, and removed again
+      const count = PER_SLICE + 1 - (round % 2) // alternately add and remove one endpoint
       await service.set(0, count, 0)
       times.push(await untilActive(balancer, count, 1))
       await pause(BETWEEN_MS)
@@ -77,14 +86,14 @@ function startCluster(bench: Bench, tier: CostTier): Promise<Kubernetes> {
 
 function startBalancer(tier: CostTier, cluster: Kubernetes, host: number, names: readonly string[]) {
   const providers = { kubernetes: { kubeconfig: cluster.kubeconfig('admin') } }
-  // All checks reach one listener on this machine, so they are rarer than by default.
+  // All health checks go to one listener on this machine, so they run less often than by default.
   const check = { tcp: true, interval: '10s', timeout: '10s' }
   const pools = Object.fromEntries(names.map(name => [name, { from: { kubernetes: name }, check }]))
   const frontends = { http: { bind: `${tier.ip(host)}:${tier.ports.site}`, pool: 'web' } }
   return tier.muster(`lb-${host}`, host, { providers, balancer: { stats: false, frontends, pools } })
 }
 
-/** @returns the ms until so many servers of `web` take requests */
+/** Returns the milliseconds until exactly `count` servers of the pool `web` are in rotation. */
 function untilActive(balancer: TierAgent, count: number, pauseMs = 5): Promise<number> {
   return timeOf(() =>
     eventually(
@@ -168,7 +177,7 @@ class Service {
     return new Service(cluster)
   }
 
-  /** @param terminating how many of the last endpoints terminate */
+  /** @param terminating how many endpoints at the end of the slice are marked as terminating */
   async set(slice: number, count: number, terminating: number): Promise<void> {
     const endpoints = endpointsOf(slice, count, terminating)
     await this.#cluster.ask('PATCH', `${SLICES}/web-${slice}`, { endpoints })
@@ -187,7 +196,9 @@ function endpointsOf(slice: number, count: number, terminating: number) {
   })
 }
 
-/** Asks HAProxy how many servers take new requests. This response has one line, so the question costs little. */
+/**
+ * Asks HAProxy how many servers are in rotation. The query is cheap, because it returns only one row.
+ */
 async function activeIn({ directory }: TierAgent): Promise<number> {
   const response = await command(join(directory, 'r/haproxy.sock'), 'show stat web 2 -1')
   const [names = [], cells = []] = response.split('\n').map(line => line.split(','))

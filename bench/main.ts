@@ -1,8 +1,9 @@
 /**
- * `npm run bench`: how fast Muster is beside the usual hand-made chain, and what its agent costs beside Serf's. What the
- * figures mean is in README.md. Needs root (or user namespaces), haproxy, serf, util-linux and iproute2.
+ * `npm run bench` measures Muster's speed and resource use, and compares them with other tools such as
+ * a hand-made setup of Serf and HAProxy. README.md explains the figures. Requires root (or user
+ * namespaces), haproxy, serf, util-linux and iproute2.
  *
- * It runs itself in namespaces, so that nothing is left behind.
+ * The script runs itself again inside new namespaces, so that it leaves nothing behind.
  */
 import { execFileSync } from 'node:child_process'
 import { mkdirSync } from 'node:fs'
@@ -32,9 +33,9 @@ import { sitesTable } from './sites.ts'
 import { rulesTable } from './rules.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
-/** Ends a run that hangs. The load of the table `memory` comes on top. */
+/** The time limit for a run that hangs. The duration of the `memory` benchmark is added to it. */
 const DEADLINE_S = 3 * 3_600
-/** The tables that have recorded ratios. */
+/** The benchmarks whose ratios are recorded in `ratios.json`. */
 const CHECKED = ['request', 'sites', 'memory', 'large-pool', 'applications']
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
@@ -108,7 +109,7 @@ interface Options {
   readonly record: boolean
 }
 
-/** @returns what to print instead, and the exit code, when it is not a measurement that is wanted */
+/** Parses the arguments. For `--help` or a usage error, returns the text to print and the exit code. */
 function optionsOf(
   argv: readonly string[],
 ): Options | { readonly text: string; readonly code: number } {
@@ -164,7 +165,7 @@ async function measure(directory: string, { tables, each, minutes }: Options): P
   return ratios
 }
 
-/** Fit to be read: a tenth is more than is known. */
+/** Rounds numbers to one decimal place, which is already finer than the measurements are accurate. */
 function rounded(_key: string, value: unknown): unknown {
   return typeof value === 'number' ? Math.round(value * 10) / 10 : value
 }
@@ -183,7 +184,7 @@ if ('text' in options) {
   if (problems.length > 0) process.exitCode = 1
   else if (options.record) record(ratios)
 } else {
-  packagedNode() // downloads it: the enclosure has no network
+  packagedNode() // download it now, because the namespaces have no network access
   if (options.tables.includes('nextjs')) downloadNextApp()
   const self = [process.execPath, ...process.execArgv, ...process.argv.slice(1)]
   process.exitCode = await enclosed(self, INSIDE, DEADLINE_S + 70 * options.minutes)

@@ -1,4 +1,7 @@
-/** Measures the resident memory of a site with HTTPS, under load and with a deploy each minute. */
+/**
+ * Measures the resident memory of an HTTPS site under load. A restart of the application on all hosts
+ * simulates a deploy once a minute.
+ */
 import { readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { makeCertificate } from '../test/harness/certificates.ts'
@@ -12,7 +15,7 @@ import { wrk } from './wrk.ts'
 const PER_SECOND = 200
 const APP = `require('http').createServer((_, answer) => answer.end('ok')).listen(process.env.PORT, process.env.HOST)`
 
-/** The peer is a Node process that does nothing. */
+/** The baseline is a Node.js process that does nothing. */
 export async function memoryTable(bench: Bench): Promise<void> {
   await using tier = new CostTier(bench)
   const bind = `${tier.ip(1)}:8443`

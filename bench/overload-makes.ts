@@ -1,4 +1,4 @@
-/** Three gunicorns behind each balancer that the table `overload` compares. */
+/** The setups that the `overload` benchmark compares. Each has three gunicorn replicas. */
 import { programPath } from '../test/harness/programs.ts'
 import type { Tier } from '../test/harness/tier.ts'
 import { eventually } from '../test/harness/wait.ts'
@@ -8,7 +8,10 @@ export const HOSTS = [2, 3, 4]
 export const WORKERS = 2
 export const WORK_MS = 200
 
-/** `/work` keeps a worker, and `/` is for checks. Each response has the pids of the master and of the worker. */
+/**
+ * `/work` keeps a worker busy, and `/` is for health checks. Each response contains the PIDs of the
+ * gunicorn master and the worker.
+ */
 const APP = `import os, time
 
 def app(environ, start_response):
@@ -21,12 +24,15 @@ def app(environ, start_response):
 
 export interface Make {
   readonly name: string
-  /** False if nobody starts a successor for a hung replica. */
+  /** Whether the setup replaces a hung replica. */
   readonly replaces: boolean
   start(tier: Tier): Promise<void> | void
 }
 
-/** With one connection for each worker, no request waits behind a busy worker while another one is free. */
+/**
+ * `maxconn` allows one connection per worker, so that no request waits for a busy worker while another
+ * worker is free.
+ */
 export const HAND_WRITTEN: Make = {
   name: 'HAProxy by hand',
   replaces: false,
@@ -66,7 +72,7 @@ function withGunicorns(startProxy: typeof startCaddy): Make['start'] {
   return tier => void startProxy(tier, new URL(tier.site).host, startGunicorns(tier))
 }
 
-/** @returns their addresses */
+/** Starts gunicorn on each host, and returns the addresses. */
 function startGunicorns(tier: Tier): string[] {
   return HOSTS.map(host => {
     const address = `${tier.ip(host)}:${tier.ports.web}`
@@ -85,7 +91,7 @@ function gunicorn(tier: Tier, address: string): string[] {
   ]
 }
 
-/** Call it before a make starts. */
+/** Writes the Python application. Call this before starting a setup. */
 export function writeApp(tier: Tier): void {
   write(tier, 'app.py', APP)
 }

@@ -1,4 +1,4 @@
-/** A surge, and a replica that hangs: how soon visitors are served well again. */
+/** Measures how soon response times recover after a traffic surge, and after a replica hangs. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { get } from '../src/sandbox/drivers/get.ts'
 import { median } from '../test/harness/median.ts'
@@ -13,37 +13,45 @@ const SURGE = {
   perSecond: 1.5 * FULL_PER_SECOND,
   beforeMs: 3000,
   lastsMs: 5000,
-  /** The median is normal when it is at most `normalMs` in `normalSeconds` seconds in a row. */
+  /**
+   * Response times are normal once their median is at most `normalMs` in each of `normalSeconds`
+   * consecutive seconds.
+   */
   normalMs: 1.5 * WORK_MS,
   normalSeconds: 3,
-  /** By arithmetic, the queue is gone after 17 s. */
+  /** In theory, the queue is empty 17 s after the surge. */
   afterMsMax: 40_000,
 }
 const HANG = {
   perSecond: 10,
   beforeMs: 2000,
-  /** The other replicas have time to spare. So a request that takes longer has met the hung one. */
+  /**
+   * A request that takes longer than this is stuck on the hung replica, because the other replicas have
+   * spare capacity.
+   */
   caughtMs: 1500,
-  /** The hung replica counts as out if it has caught no request for this time. */
+  /**
+   * The hung replica counts as out of rotation once no request has become stuck on it for this long.
+   */
   outMs: 3000,
   afterMsMax: 22_000,
 }
 
 interface Visit {
   readonly sentMs: number
-  /** Infinity until a good response has come. */
+  /** Infinity until a successful response arrives. */
   tookMs: number
-  /** The pid of the gunicorn that has answered. */
+  /** The PID of the gunicorn master whose worker responded. */
   master?: number
 }
 
-/** Times are in ms. Infinity: never. */
+/** Times are in milliseconds. Infinity means that the event never happened. */
 interface Figures {
   readonly normalMs: number
   readonly failed: number
   readonly outMs: number
   readonly caught: number
-  /** Undefined if nobody starts a successor. */
+  /** Undefined if the setup doesn't replace hung replicas. */
   readonly successorMs: number | undefined
 }
 
@@ -89,7 +97,10 @@ async function surge(visitors: Visitors): Promise<Pick<Figures, 'normalMs' | 'fa
   return { normalMs: Math.max(0, normalFromMs(after) - endMs), failed }
 }
 
-/** Returns the time of the first request from which on the median is normal. Infinity if there is none yet. */
+/**
+ * Returns the send time of the request at which the median response time became normal again, or
+ * Infinity if that hasn't happened yet.
+ */
 function normalFromMs(visits: readonly Visit[]): number {
   const perSecond = Math.round(SURGE.usualPerSecond)
   const isNormalSecond = (from: number) =>
@@ -130,7 +141,7 @@ async function hang(
   }
 }
 
-/** Sends GETs at even distances, each on a new connection, however slow the responses are. */
+/** Sends GET requests at a fixed rate, each on a new connection, however slow the responses are. */
 class Visitors {
   /** The pids of the workers that have answered, by the pid of their master. */
   readonly workers = new Map<number, Set<number>>()
@@ -150,7 +161,7 @@ class Visitors {
     await eventually(countWorkers, count => count >= HOSTS.length * WORKERS)
   }
 
-  /** @returns the visits. The last ones get their responses later */
+  /** Sends requests and returns them, without waiting for the last responses. */
   async send(
     perSecond: number,
     forMs: number,

@@ -1,10 +1,13 @@
-/** Processes that nobody here is the parent of: HAProxy outlives its agent, and by hand runs as a daemon. */
+/**
+ * Kills processes that aren't the benchmark's children. HAProxy outlives Muster's agent, and runs as a
+ * daemon in the hand-made setup.
+ */
 import { readdirSync, readFileSync } from 'node:fs'
 import { eventually } from '../test/harness/wait.ts'
 
 /**
- * Kills all processes whose command line has a word with all of these texts, and waits for their end. Sees those of the
- * benchmark's own namespace and no others.
+ * Kills every process that has a command-line argument containing all of `texts`, and waits for them to
+ * exit. Only processes in the benchmark's own PID namespace are visible.
  */
 export async function killAll(...texts: readonly string[]): Promise<void> {
   await eventually(
@@ -24,7 +27,7 @@ function pidsOf(texts: readonly string[]): number[] {
     .map(Number)
 }
 
-/** None of a process that has ended meanwhile. */
+/** Returns a process's command-line arguments, or an empty list if it has already exited. */
 function wordsOf(pid: string): string[] {
   try {
     return readFileSync(`/proc/${pid}/cmdline`, 'utf8').split('\0')
@@ -37,6 +40,6 @@ function kill(pid: number): void {
   try {
     process.kill(pid, 'SIGKILL')
   } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error // has ended by itself
+    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error // ESRCH: it has already exited
   }
 }

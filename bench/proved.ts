@@ -1,16 +1,19 @@
-/** A process that is a load on URL for some seconds, for `prover.ts`: `tsx bench/proved.ts URL RATE`. Its figures are a line of JSON. */
+/**
+ * The load generator that `prover.ts` runs as `tsx bench/proved.ts URL RATE`. It sends requests to URL
+ * for a few seconds, and prints its results as one line of JSON.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import { systemClock, systemRandom } from '../src/base/tools/index.ts'
 import { KINDS, formatLagWarning, startLoad } from '../src/load/index.ts'
 import { cpuMs } from './cpu.ts'
 
 export interface ProverCost {
-  /** The load's warning that it was late itself; none: it kept its schedule. */
+  /** The load generator's warning that it fell behind. Undefined if it kept to its schedule. */
   readonly objection?: string
   readonly sent: number
   readonly good: number
   readonly lagP99Ms: number
-  /** Microseconds of CPU time for each request, the site's not included. */
+  /** The load generator's CPU time per request, in microseconds. It excludes the server's CPU time. */
   readonly requestUs: number
 }
 
@@ -18,7 +21,7 @@ const SECONDS = 4
 
 async function costOf(url: string, rate: number): Promise<ProverCost> {
   const rates = Object.fromEntries(KINDS.map(kind => [kind, rate]))
-  await run(url, rates) // a young process is slow
+  await run(url, rates) // warm-up, because a new process is slow
   return await run(url, rates)
 }
 

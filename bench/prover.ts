@@ -1,4 +1,7 @@
-/** How much `muster prove` can send before it is late itself: the rate grows until it says so. There is no peer to set beside it. */
+/**
+ * Measures how many requests `muster prove` can send without falling behind, by raising the rate until
+ * it does. There is no baseline to compare with.
+ */
 import { resolve } from 'node:path'
 import { TestProcess } from '../test/harness/test-process.ts'
 import { eventually } from '../test/harness/wait.ts'
@@ -8,9 +11,12 @@ import type { ProverCost } from './proved.ts'
 const PROVED = resolve(import.meta.dirname, 'proved.ts')
 const ECHO = resolve(import.meta.dirname, 'echo.mjs')
 const HOST = '127.0.195.1'
-/** Requests a second of each of the four kinds. */
+/** Requests per second, for each of the four kinds of request. */
 const RATES = [100, 200, 300, 400, 500, 600, 800, 1_000]
-/** The pace catches up with a late tick; what is missing at the end was never sent. */
+/**
+ * The fraction of the planned requests that must be sent. The load generator catches up after a late
+ * tick, so any request that is missing at the end was never sent.
+ */
 const SENT_MIN = 0.98
 const SECONDS = 4
 

@@ -1,4 +1,4 @@
-/** Starts Muster's peers in front of some servers. All addresses are `ip:port`. */
+/** Starts the proxies that Muster is compared with. All addresses have the form `ip:port`. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { condaProgram } from '../test/harness/conda.ts'
@@ -6,7 +6,10 @@ import { programPath } from '../test/harness/programs.ts'
 import type { TestProcess } from '../test/harness/test-process.ts'
 import type { Tier } from '../test/harness/tier.ts'
 
-/** Starts HAProxy with a small hand-written file. @param more further lines of its only section */
+/**
+ * Starts HAProxy with a small hand-written configuration.
+ * @param more extra lines for the configuration's only section
+ */
 export function startHaproxy(
   tier: Tier,
   site: string,

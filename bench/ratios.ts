@@ -5,7 +5,10 @@ import { join } from 'node:path'
 export type Ratios = Record<string, number>
 
 const PATH = join(import.meta.dirname, 'ratios.json')
-/** A ratio may be this many times the recorded one. Times differ more from run to run than memory does. */
+/**
+ * The factor by which a ratio may exceed its recorded value. Timings vary more between runs than memory
+ * use does.
+ */
 const TOLERANCE = { time: 1.4, memory: 1.15 }
 
 /** Returns one sentence for each ratio that is clearly worse than the recorded one, or cannot be compared. */
@@ -19,7 +22,7 @@ export function regressions(measured: Ratios, recorded: Ratios = readRecorded())
   })
 }
 
-/** Saves these ratios. The other recorded ratios stay. */
+/** Saves these ratios, and keeps all other recorded ratios. */
 export function record(measured: Ratios): void {
   writeFileSync(PATH, `${JSON.stringify({ ...readRecorded(), ...measured }, undefined, 2)}\n`)
 }

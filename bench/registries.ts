@@ -1,4 +1,4 @@
-/** Muster beside Traefik, on the same Consul and the same Nomad. */
+/** Compares service discovery in Muster and Traefik, using the same Consul and Nomad for both. */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
@@ -14,21 +14,24 @@ import { ask } from './traffic.ts'
 
 const REGISTRIES = ['consul', 'nomad'] as const
 type Registry = (typeof REGISTRIES)[number]
-/** Each proxy has a port for each service in each registry, from its first port on. */
+/** Each proxy listens on consecutive ports starting at this one, one port per entry in `SITES`. */
 const FIRST_PORTS = { muster: 8080, traefik: 8180, watching: 8280 }
 type Make = keyof typeof FIRST_PORTS
 const MAKES = Object.keys(FIRST_PORTS) as Make[]
-/** `new` gets new servers, and `web` a rolling update. */
+/** The service `new` gets new servers, and the service `web` gets a rolling update. */
 const SITES = REGISTRIES.flatMap(registry => ['new', 'web'].map(service => ({ registry, service })))
 
 const FIRST_HOST = 10
-/** Together they fill Traefik's interval of 15 s. */
+/** These hosts are added one at a time, spread over Traefik's polling interval of 15 s. */
 const NEW_HOSTS = [11, 12, 13, 14, 15, 16, 17, 18]
 const BETWEEN_HOSTS_MS = 1_900
-/** A server without a request until then has been missed. */
+/** A server that hasn't received a request within this time counts as missed by the proxy. */
 const NEW_HOSTS_MS_MAX = 60_000
 const POLL_MS = 2
-/** A proxy that has missed a change keeps a dead server. Its failures count until then. */
+/**
+ * How long to wait for a proxy to catch up with an update. A proxy that missed a change keeps using a
+ * dead server, and its failed requests are counted until this time is up.
+ */
 const SETTLE_MS_MAX = 30_000
 const SHUTDOWN_DELAY_MS = 5_000
 const REQUESTS_PER_SECOND = 20
@@ -101,7 +104,11 @@ async function startProxies({ tier, consul, nomad }: Rig): Promise<void> {
   )
 }
 
-/** The servers listen before they are listed. The first one is not measured: it makes Traefik's route. */
+/**
+ * Measures the time from registering a server until its first request. The servers are already
+ * listening when they are registered. The first server isn't measured, because it creates Traefik's
+ * route.
+ */
 async function timesOfNewServers(rig: Rig, registry: Registry): Promise<Figures> {
   const { tier } = rig
   const siteOf = (make: Make) => urlOf(tier, make, registry, 'new')
@@ -122,7 +129,10 @@ async function timesOfNewServers(rig: Rig, registry: Registry): Promise<Figures>
   )
 }
 
-/** Lists a server in the service `new`. @returns the time of the change in the registry */
+/**
+ * Registers a server for the service `new`.
+ * @returns the time at which the registry changed
+ */
 async function list({ tier, consul, nomad }: Rig, registry: Registry, host: number): Promise<number> {
   const service = { Name: 'new', Address: tier.ip(host), Tags: tagsFor(registry, 'new') }
   if (registry === 'consul') {
@@ -154,7 +164,10 @@ async function list({ tier, consul, nomad }: Rig, registry: Registry, host: numb
   }
 }
 
-/** Asks a site until all these servers have answered. @returns the time of the first response of each */
+/**
+ * Sends requests to a site until each of these servers has responded, or `NEW_HOSTS_MS_MAX` has passed.
+ * @returns the time of each server's first response, or Infinity if there was none
+ */
 async function firstResponses(site: string, ips: readonly string[]): Promise<number[]> {
   const times = new Map<string, number>()
   const askOnce = async () => {

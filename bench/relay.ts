@@ -1,10 +1,10 @@
-/** Passes TCP on, and remembers when the first connection came: the moment at which an agent begins to join. */
+/** A TCP relay that records when its first connection arrived, which is when an agent began to join. */
 import { connect, createServer, type Server, type Socket } from 'node:net'
 
 const GOSSIP_PORT = 7946
 
 export class Relay implements AsyncDisposable {
-  /** Time of the first connection, by `performance.now()`; undefined while nobody has come. */
+  /** The time of the first connection, from `performance.now()`. Undefined until then. */
   firstAtMs: number | undefined
   readonly #server: Server
   readonly #sockets = new Set<Socket>()
@@ -13,7 +13,10 @@ export class Relay implements AsyncDisposable {
     this.#server = createServer(from => this.#pass(from, connect(GOSSIP_PORT, to)))
   }
 
-  /** Listens on Serf's port of `ip`, for the one of `to`. Datagrams are not passed: joining is one TCP connection. */
+  /**
+   * Forwards connections from the gossip port of `ip` to the gossip port of `to`. UDP isn't forwarded,
+   * because joining takes only one TCP connection.
+   */
   static async open(ip: string, to: string): Promise<Relay> {
     const relay = new Relay(to)
     await new Promise<void>(listening => relay.#server.listen(GOSSIP_PORT, ip, listening))

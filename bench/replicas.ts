@@ -1,4 +1,4 @@
-/** Replicas of `workers-app.ts`, as a client sees them. */
+/** Observes the replicas of the test application `WORKERS_APP` from a client's point of view. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { get } from '../src/sandbox/drivers/get.ts'
 import { WORKERS_APP } from '../test/harness/programs.ts'
@@ -12,11 +12,11 @@ const WORK_MS = 200
 const ASK_EVERY_MS = 20
 
 export interface SeenReplica extends AppStart {
-  /** The time of its first response through the balancer. */
+  /** The time of the replica's first response through the load balancer. */
   readonly seenAtMs: number
 }
 
-/** Starts a balancer and three hosts that share the service. */
+/** Starts a load balancer and three hosts that share the service's replicas. */
 export function startTier(scale: object, containers = false): Promise<ScaleTier> {
   return ScaleTier.start({
     hosts: 3,
@@ -38,7 +38,7 @@ export class ReplicaWatch implements Disposable {
     this.#timer = setInterval(() => void this.#ask(site).catch(() => undefined), ASK_EVERY_MS)
   }
 
-  /** Waits until so many replicas have answered. @returns these */
+  /** Waits until `count` replicas have responded, and returns them. */
   async first(count: number): Promise<SeenReplica[]> {
     await until(() => this.seen.length >= count, `${count} replicas have answered`)
     return this.seen.slice(0, count)
@@ -61,12 +61,15 @@ export async function askReplica(url: string): Promise<SeenReplica> {
   return { ...(JSON.parse(body) as AppStart), seenAtMs: Date.now() }
 }
 
-/** The application's own start time: from the start of its process until it listens. */
+/** Returns the application's own startup time, from the start of its process until it listens. */
 export function startMsOf({ startedAtMs, listeningAtMs }: AppStart): number {
   return listeningAtMs - startedAtMs
 }
 
-/** Waits `ms` and up to a second more, so that rounds do not meet checks and counts in the same phase. */
+/**
+ * Waits for `ms` plus a random time of up to one second, so that the rounds don't all start at the same
+ * phase of the periodic checks and traffic counts.
+ */
 export function pauseAbout(ms: number): Promise<void> {
   return pause(ms + Math.random() * 1000)
 }

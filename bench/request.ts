@@ -1,4 +1,4 @@
-/** Measures the CPU time of a request: Muster beside plain HAProxy, Traefik and Caddy. */
+/** Measures the CPU time per request of Muster, plain HAProxy, Traefik and Caddy. */
 import { median } from '../test/harness/median.ts'
 import { eventually } from '../test/harness/wait.ts'
 import type { Bench } from './bench.ts'
@@ -19,7 +19,7 @@ const PEERS = {
 /** The settings of Muster's pool. */
 const POOLS = { Muster: {}, 'Muster with reuse_unsafe': { reuse_unsafe: true } }
 
-/** Microseconds for each request. */
+/** The CPU time per request, in microseconds. */
 type Cost = Record<(typeof PARTS)[number], number>
 
 interface Make {
@@ -84,7 +84,7 @@ async function costOf(
   return costWith(part => ((after[part] - before[part]) * 1_000) / requests)
 }
 
-/** The sum for a POST includes the application, because a new connection costs it time, too. */
+/** The total for a POST includes the application, because a new connection also costs it CPU time. */
 function report(bench: Bench, method: WrkLoad['method'], costs: ReadonlyMap<string, Cost[]>): void {
   const print = (name: string, cells: readonly (string | number)[]) =>
     console.log(name.padEnd(42) + cells.map(cell => String(cell).padStart(12)).join(''))

@@ -1,4 +1,7 @@
-/** Measures what each group of rules in the built-in template costs a GET: HAProxy runs Muster's file without that group. */
+/**
+ * Measures how much CPU time each group of rules in the built-in template adds to a GET, by running
+ * HAProxy on Muster's configuration with that group removed.
+ */
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { programPath } from '../test/harness/programs.ts'
@@ -12,7 +15,7 @@ import { wrk } from './wrk.ts'
 
 const ROUNDS = 5
 const LOAD = { method: 'GET', seconds: 2, perSecond: 1_000 } as const
-/** The lines of each group. */
+/** Patterns that match the configuration lines of each group. */
 const GROUPS = {
   'nothing (the noise)': /^$/,
   'the access log': /log global|log-format|muster_host/,

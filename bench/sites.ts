@@ -1,4 +1,6 @@
-/** Measures the agent of a balancer with many sites, from no traffic to much. */
+/**
+ * Measures the agent's CPU use on a load balancer with many sites, from no traffic to heavy traffic.
+ */
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Bench } from './bench.ts'
 import { CostTier, pidsOf, SERVER_HOSTS } from './cost-tier.ts'
@@ -10,7 +12,9 @@ const SITES = 30
 const RATES = [0, 10, 1_000, 4_000]
 const SECONDS = 20
 
-/** The peer is the agent's own HAProxy, which checks the same servers and answers the same requests. */
+/**
+ * The baseline is the agent's own HAProxy, which checks the same servers and handles the same requests.
+ */
 export async function sitesTable(bench: Bench): Promise<void> {
   await using tier = new CostTier(bench)
   tier.startServers()

@@ -10,7 +10,7 @@ import { askReplica, type SeenReplica } from './replicas.ts'
 const MANAGER = 1
 export const WORKER_HOSTS = [2, 3] as const
 const HOSTS = [MANAGER, ...WORKER_HOSTS]
-/** The replicas tell when they began to listen, so a long pause does not change the result. */
+/** Slow polling doesn't affect the result, because the replicas report when they started listening. */
 const POLL_MS = 1000
 
 export class Swarm implements AsyncDisposable {
@@ -29,7 +29,7 @@ export class Swarm implements AsyncDisposable {
     this.#scope.use(tier)
   }
 
-  /** Starts the engines and a service that runs `workers-app.ts`. */
+  /** Starts Docker on each machine, and creates a Swarm service that runs `WORKERS_APP`. */
   static async start(replicas: number): Promise<Swarm> {
     const swarm = new Swarm(await Machines.open(HOSTS), replicas)
     try {
@@ -42,7 +42,9 @@ export class Swarm implements AsyncDisposable {
     return swarm
   }
 
-  /** Waits until the machines with power have exactly the wanted number of replicas, and all answer. */
+  /**
+   * Waits until the powered-on machines run exactly the desired number of replicas, and all respond.
+   */
   async untilComplete(): Promise<SeenReplica[]> {
     const living = HOSTS.filter(host => this.machines.hasPower(host))
     const all = async () => (await Promise.all(living.map(host => this.replicasOn(host)))).flat()
@@ -56,7 +58,7 @@ export class Swarm implements AsyncDisposable {
     return await Promise.all(ports.map(port => askReplica(`http://${ip}:${port}/`)))
   }
 
-  /** Gives a machine power again, and waits until the manager can use it. */
+  /** Powers a machine on again, and waits until the manager can use it. */
   async boot(host: number): Promise<void> {
     await this.machines.boot(host)
     await this.#engines.start(host)
@@ -79,7 +81,7 @@ export class Swarm implements AsyncDisposable {
       await this.#engines.docker(host, 'swarm', 'join', `--token=${token.trim()}`, `${ip}:2377`)
   }
 
-  /** The ports are the hosts' own, because the routing mesh needs IPVS in the kernel. */
+  /** Publishes the ports in host mode, because Swarm's routing mesh needs IPVS in the kernel. */
   async #createService(): Promise<void> {
     const mounts = this.#engines.paths.map(path => `--mount=type=bind,src=${path},dst=${path},ro`)
     const flags = ['--detach', '--no-resolve-image', `--replicas=${this.#replicas}`, ...mounts]

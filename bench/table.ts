@@ -1,7 +1,10 @@
-/** Figures of two makes side by side. */
+/** Formats tables that compare the figures of two setups. */
 import { median } from '../test/harness/median.ts'
 
-/** One line: medians, then the ratio ours/theirs, then the ranges. Without `theirs`, only our figures. */
+/**
+ * Formats one row: the two medians, the ratio of `ours` to `theirs`, and the two ranges. If `theirs` is
+ * empty, the row shows only the median and range of `ours`.
+ */
 export function row(
   name: string,
   ours: readonly number[],
@@ -22,7 +25,7 @@ export function head(name: string, theirs: string): string {
   return `\n${name.padEnd(42)}${cells.join('')}   ranges`
 }
 
-/** None of two counts of nothing. */
+/** Formats `a / b`, or a dash if `b` is zero. */
 function ratio(a: number, b: number): string {
   return b === 0 ? '–' : (a / b).toFixed(3)
 }

@@ -1,4 +1,4 @@
-/** When a server is in traffic, and when it is out: seen from a client, and from HAProxy's socket. */
+/** Detects when a server enters or leaves rotation, either as a client or through HAProxy's socket. */
 import { get } from 'node:http'
 import { setTimeout as pause } from 'node:timers/promises'
 import type { Chain, Crashable } from './chain.ts'
@@ -6,11 +6,17 @@ import { serving } from './haproxy.ts'
 
 const POLL_MS = 2
 const TIMEOUT_MS = 30_000
-/** Without a response for so long, while others answer hundreds of times a second in turn, a server is out. */
+/**
+ * A server counts as out of rotation if it hasn't responded for this long, while the other servers take
+ * turns answering hundreds of requests per second.
+ */
 const SILENCE_MS = 500
 const BETWEEN_KILLS_MS = 400
 
-/** One GET on a new connection. @returns the address of who answered; empty when nobody did */
+/**
+ * Sends one GET request on a new connection.
+ * @returns the address of the server that responded, or an empty string if the request failed
+ */
 export function ask(site: string): Promise<string> {
   return new Promise(done => {
     const asked = get(site, { agent: false, timeout: 1_000 }, response => {
@@ -38,7 +44,10 @@ export async function untilIn(
   return performance.now() - startedAtMs
 }
 
-/** Milliseconds from now until the last request that `ip` answered, or that failed: nobody else's do. */
+/**
+ * Returns the milliseconds from now until the last request that `ip` answered or that failed. A failed
+ * request counts as sent to `ip`, because the other servers don't fail.
+ */
 export async function untilOut(chain: Chain, ip: string): Promise<number> {
   const startedAtMs = performance.now()
   let lastMs = startedAtMs
@@ -50,7 +59,7 @@ export async function untilOut(chain: Chain, ip: string): Promise<number> {
   return lastMs - startedAtMs
 }
 
-/** Milliseconds from now until HAProxy sends requests to all of them, to within `pollMs`. */
+/** Returns the milliseconds from now until all of `ips` are in rotation, accurate to `pollMs`. */
 export async function untilServing(
   chain: Chain,
   ips: readonly string[],
@@ -68,7 +77,7 @@ export async function untilServing(
 
 /**
  * Kills the web process of each server with SIGKILL, one every 400 ms.
- * @returns for each, milliseconds from the kill until HAProxy's socket told that it sends no request there any more
+ * @returns for each server, the milliseconds from the kill until HAProxy reported it as out of rotation
  */
 export async function crashAll(chain: Chain, servers: readonly Crashable[]): Promise<number[]> {
   const pids = await Promise.all(servers.map(server => server.webPid()))

@@ -1,4 +1,5 @@
-// The servers behind the balancers: one on each address of HOST, which answers every request with that address.
+// The servers behind the load balancers. One listens on each of the comma-separated addresses in
+// `HOST`, and answers every request with its own address.
 import { createServer } from 'node:http'
 
 for (const ip of process.env.HOST.split(','))

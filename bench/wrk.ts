@@ -1,4 +1,4 @@
-/** Load from `wrk`, which needs little of the machine that is measured. */
+/** Generates load with `wrk`, which uses few of the resources of the machine being measured. */
 import { execFile } from 'node:child_process'
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -10,14 +10,15 @@ export interface WrkLoad {
   readonly url: string
   readonly method: 'GET' | 'POST'
   readonly seconds: number
-  /** The approximate rate. Default: as many as the site answers. */
+  /** The approximate rate. By default, `wrk` sends requests as fast as the site answers them. */
   readonly perSecond?: number | undefined
 }
 
 /**
- * Sends requests over kept connections.
- * @param directory gets the script for `wrk`
- * @returns the number of requests. @throws if one has failed
+ * Sends requests over keep-alive connections.
+ * @param directory where to write the Lua script for `wrk`
+ * @returns the number of requests
+ * @throws if any request failed
  */
 export async function wrk(
   directory: string,

@@ -1,4 +1,5 @@
-// node render.mjs TEMPLATE MEMBERS: what handlebars-cmd does with a list of members, one `name ip` a line.
+// Usage: node render.mjs TEMPLATE MEMBERS
+// Renders the template as handlebars-cmd would. The file MEMBERS has one `name ip` pair per line.
 import { readFileSync } from 'node:fs'
 import Handlebars from 'handlebars'
 

@@ -1,12 +1,17 @@
 #!/bin/sh
 # sh test/booted/boot-root.sh ROOT FILES command…
 #
-# Boots the Debian system in the directory ROOT, and runs a command in it. The directory FILES is /mnt there. The system has a
-# small disk, and no network but its loopback. With BOOT_NETWORK=own it has the network of the caller. With BOOT_CONTAINERS=yes
-# it can run Docker. At the end, also when this is killed, its processes are gone, and ROOT is as it was. Needs to be root.
-# BOOT_KEEP names a directory that keeps what the system writes, for its next boot. BOOT_MEMORY limits its memory, such as 1G,
-# and BOOT_TASKS its processes and threads. With cgroups of version 1, a system that can run Docker has no controllers.
-# BOOT_PLAIN names a directory of the system that is on its disk, but outside of its overlay.
+# Boots the Debian system in the directory ROOT, and runs a command in it. The directory FILES is mounted there as /mnt.
+# By default, the system has a small disk and only a loopback interface. When this script exits, even if it is killed,
+# the system's processes are gone and ROOT is unchanged. Must run as root.
+#
+# Environment variables:
+#   BOOT_NETWORK=own      uses the caller's network
+#   BOOT_CONTAINERS=yes   lets the system run Docker. With cgroups v1, such a system has no cgroup controllers
+#   BOOT_KEEP             a directory that keeps what the system writes, for its next boot
+#   BOOT_MEMORY           the memory limit, such as 1G
+#   BOOT_TASKS            the maximum number of processes and threads
+#   BOOT_PLAIN            a directory in the system that is stored on its disk, but outside its overlay file system
 set -eu
 
 if [ -z "${BOOT_DISK:-}" ]; then
@@ -16,13 +21,13 @@ if [ -z "${BOOT_DISK:-}" ]; then
   clean_up() {
     kill -KILL "$child" 2>/dev/null || :
     wait || :
-    for _ in $(seq 50); do # what was killed takes a moment to end
+    for _ in $(seq 50); do # killed processes take a moment to exit
       ! find /sys/fs/cgroup -depth -type d -path "*/$BOOT_GROUP*" -exec rmdir {} + 2>/dev/null || break
       sleep 0.1
     done
     rmdir "$BOOT_DISK"
   }
-  # The first process of these namespaces takes all others with it.
+  # When the first process in these namespaces exits, the kernel kills all the others.
   new_network=-n
   [ "${BOOT_NETWORK:-}" != own ] || new_network=
   # shellcheck disable=SC2086 # it may be no word
@@ -41,15 +46,15 @@ shift 2
 size=900m calls=
 if [ "${BOOT_CONTAINERS:-}" = yes ]; then
   size=5g calls='@keyring bpf'
-  export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 # the hierarchies of version 1 would be read-only
+  export SYSTEMD_NSPAWN_UNIFIED_HIERARCHY=1 # the cgroup v1 hierarchies would be read-only
 fi
 
 mount -t tmpfs -o size=$size tmpfs "$BOOT_DISK"
 written=${BOOT_KEEP:-$BOOT_DISK}
 mkdir -p "$written/upper" "$written/work" "$written/plain" "$BOOT_DISK/root"
-# With xino, files have the device of their folder, as `du -x` expects.
+# With xino, a file has the same device number as its directory, which `du -x` relies on.
 mount -t overlay -o "xino=on,lowerdir=$root,upperdir=$written/upper,workdir=$written/work" overlay "$BOOT_DISK/root"
-# In a control group that is also another system's, systemd would count that one's processes as its own.
+# Each system needs its own cgroup, because systemd would treat another system's processes in it as its own.
 for hierarchy in /sys/fs/cgroup /sys/fs/cgroup/unified /sys/fs/cgroup/systemd; do
   [ -e "$hierarchy/cgroup.procs" ] || continue
   mkdir "$hierarchy/$BOOT_GROUP"
@@ -66,13 +71,14 @@ for controller in cpu cpuacct memory pids; do
 done
 [ -z "${BOOT_MEMORY:-}" ] || echo "$BOOT_MEMORY" >"$memory_max"
 [ -z "${BOOT_TASKS:-}" ] || echo "$BOOT_TASKS" >"$tasks_max"
-# systemd-nspawn mounts the controllers of version 1 read-only, and systemd looks at them only at its start.
+# systemd-nspawn mounts the cgroup v1 controllers read-only. Remount them before systemd starts, because it only checks
+# them once.
 # shellcheck disable=SC2016 # the booted system expands it
 start='for controller in cpu cpuacct memory pids; do
   [ ! -d /sys/fs/cgroup/$controller ] || mount -o remount,bind,rw /sys/fs/cgroup/$controller
 done; exec /sbin/init'
 ip link set lo up
-# As on a machine, `ip` and `sysctl` can change the settings of the network.
+# Allow `ip` and `sysctl` to change the network settings, as on a real machine.
 SYSTEMD_NSPAWN_API_VFS_WRITABLE=network systemd-nspawn --quiet --directory="$BOOT_DISK/root" --kill-signal=SIGRTMIN+3 --register=no --keep-unit \
   --capability=CAP_NET_ADMIN --system-call-filter="$calls" --bind-ro="$files:/mnt" ${BOOT_PLAIN:+"--bind=$written/plain:$BOOT_PLAIN"} sh -c "$start" \
   </dev/null >"$BOOT_DISK/console" 2>&1 &

@@ -1,16 +1,16 @@
 #!/bin/sh
-# sh test/booted/host.sh boot NAME IP         connects a bare Debian to the bridge, and returns when it has booted
-# sh test/booted/host.sh on NAME COMMAND      types there, as root
-# sh test/booted/host.sh pid NAME             prints the number of a process there
-# sh test/booted/host.sh power-off NAME       shuts it down in order
-# sh test/booted/host.sh cut-power NAME       kills all its processes. No packet says so
+# sh test/booted/host.sh boot NAME IP         connects a bare Debian system to the bridge, and waits until it has booted
+# sh test/booted/host.sh on NAME COMMAND      runs a command on the host, as root
+# sh test/booted/host.sh pid NAME             prints the PID of a process on the host
+# sh test/booted/host.sh power-off NAME       shuts the host down cleanly
+# sh test/booted/host.sh cut-power NAME       kills all of the host's processes, without any packet reaching its peers
 #
-# One host in the network of site.sh. Its network namespace and its port of the bridge have its name.
-# `boot` takes BOOT_MAC, BOOT_GATEWAY, and the variables of boot-root.sh.
+# Controls one host in the network that site.sh creates. The host's network namespace and bridge port are named after
+# it. `boot` reads BOOT_MAC, BOOT_GATEWAY and the environment variables of boot-root.sh.
 set -eu
 
 action=$1 name=$2
-# While the host has power, this file has the process of boot-root.sh, and the command line of a `sleep` on the host.
+# While the host is powered on, this file holds the PID of boot-root.sh and the command line of a `sleep` on the host.
 state=$SITE_FILES/$name.booted
 
 is_running() { ps -o stat= -p "$system" | grep -q '^[^Z]'; }
@@ -24,7 +24,7 @@ boot() { # boot IP
   ip -n "$name" link set eth0 up
   [ -z "${BOOT_GATEWAY:-}" ] || ip -n "$name" route add default via "$BOOT_GATEWAY"
   sleep="sleep $(date +%s)$$"
-  # `ip netns exec` would hide the control groups from systemd.
+  # Use nsenter, because `ip netns exec` would hide the cgroups from systemd.
   BOOT_NETWORK=own nsenter --net="/run/netns/$name" sh "${0%/*}/boot-root.sh" "$SITE_ROOT" "$SITE_FILES" \
     sh -c "hostname $name; echo $name >/etc/hostname; exec $sleep" </dev/null >"$state.log" 2>&1 &
   system=$!
@@ -43,7 +43,8 @@ enter() { # enter COMMAND
 power_off() {
   nsenter=$(ps -o ppid= -p "$(pid_inside)" | tr -d ' ')
   (enter 'systemctl poweroff --no-block')
-  # At its end, systemd stops all processes for a moment. nsenter then stops itself, outside, where nobody continues it.
+  # At the end of a shutdown, systemd briefly stops all processes. nsenter reacts by stopping itself, and because it
+  # runs outside the host, nothing else would send it SIGCONT.
   while is_running; do
     kill -CONT "$nsenter" 2>/dev/null || :
     sleep 0.2

@@ -2,10 +2,10 @@ import { FILES, run, sh } from './shell.ts'
 
 const HOST_SCRIPT = 'test/booted/host.sh'
 
-/** The shared address. All names in DNS lead to it. */
+/** The virtual IP. Every domain resolves to it. */
 export const ADDRESS = '10.0.0.1'
 
-/** The state of a rented host, plus the test's authority. */
+/** Sets a host up like a freshly rented server, and makes it use the test's certificate authority. */
 const SET_UP = `apt-get install -qq -y --no-install-recommends openssh-server
 install -D /mnt/key.pub /root/.ssh/authorized_keys
 echo 10.0.0.100 acme-v02.api.letsencrypt.org >>/etc/hosts
@@ -13,20 +13,21 @@ echo "127.0.0.1 localhost $(cat /etc/hostname)" >>/etc/hosts # or each start of 
 mkdir /etc/systemd/system/muster.service.d
 printf '[Service]\\nEnvironment=NODE_EXTRA_CA_CERTS=/mnt/trusted.crt\\n' >/etc/systemd/system/muster.service.d/authority.conf`
 
-/** A booted Debian with systemd, in the network of `site.sh`. Its disk outlasts a power loss. */
+/** A booted Debian system with systemd, in the network of `site.sh`. Its disk survives a power loss. */
 export class Host {
   readonly name: string
   readonly ip: string
   readonly mac: string
   readonly #diskSize: string
   readonly #variables: string
-  /** A process on the host. */
+  /** The PID of a process that runs on the host. */
   protected pid = ''
 
   /**
-   * @param number 10 to 99. The address 100 of its network is the gateway
-   * @param options.disk its size, or `shared` for this machine's disk, which does not count as the host's memory
-   * @param options.variables for boot-root.sh
+   * @param number The last byte of the host's IP address, from 10 to 99. The gateway's is 100.
+   * @param options.disk The size of the disk, or `shared` to use this machine's disk, which doesn't
+   *   count toward the host's memory.
+   * @param options.variables Environment variables for boot-root.sh.
    */
   constructor(
     name: string,
@@ -45,7 +46,7 @@ export class Host {
     return `/proc/${this.pid}/root`
   }
 
-  /** The file system that has all that the host has written. */
+  /** The directory that holds everything the host has written. */
   get disk(): string {
     return `${FILES}/${this.name}`
   }
@@ -66,28 +67,28 @@ export class Host {
     this.pid = await sh(`sh ${HOST_SCRIPT} pid ${name}`)
   }
 
-  /** Kills all processes, if it has power. No packet says so. */
+  /** Kills all of the host's processes, if it is powered on. No packet tells its peers about this. */
   async cutPower(): Promise<void> {
     await sh(`sh ${HOST_SCRIPT} cut-power ${this.name}`)
   }
 
-  /** Shuts the system down in order. */
+  /** Shuts the host down cleanly. */
   async powerOff(): Promise<void> {
     await sh(`sh ${HOST_SCRIPT} power-off ${this.name}`)
   }
 
-  /** Also deletes its disk. `setUp` then installs it anew. */
+  /** Cuts the power and deletes the host's disk. Call `setUp` to reinstall the host. */
   async destroy(): Promise<void> {
     await this.cutPower()
     await sh(`umount -l ${this.disk}; rm -r --one-file-system ${this.disk}`)
   }
 
-  /** Runs lines of the shell there. @returns the output. @throws if a line fails */
+  /** Runs a shell script on the host, and returns its output. Throws if a line fails. */
   sh(lines: string): Promise<string> {
     return sh(lines, this.#shell)
   }
 
-  /** Runs a command there. Never throws. */
+  /** Runs a command on the host. Never throws. */
   run(command: string): ReturnType<typeof run> {
     return run(...this.#shell, command)
   }

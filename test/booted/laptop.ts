@@ -1,4 +1,4 @@
-/** The operator's computer, with a copy of Muster and a folder for each application. */
+/** The operator's machine, with a copy of Muster and a directory for each application. */
 import { appendFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { FILES, run, sh } from './shell.ts'
 
@@ -7,7 +7,7 @@ const HOME = `${FILES}/laptop`
 export async function setUpLaptop(): Promise<void> {
   await sh(`mkdir -p ${HOME}/muster/bin; cp -r bin dist packaging examples package.json "$SITE_NODE" ${HOME}/muster
     ssh-keygen -q -t ed25519 -N '' -f ${FILES}/key`)
-  // `ssh` looks for its settings in the real home folder, whatever HOME says.
+  // `ssh` ignores HOME, and looks for its configuration in the user's real home directory.
   const options = `-F none -i ${FILES}/key -o UserKnownHostsFile=${HOME}/known_hosts -o StrictHostKeyChecking=accept-new -o LogLevel=ERROR`
   mkdirSync(`${HOME}/bin`)
   writeFileSync(`${HOME}/bin/ssh`, `#!/bin/sh\nexec /usr/bin/ssh ${options} "$@"\n`, { mode: 0o755 })
@@ -27,12 +27,14 @@ export async function commit(application: string, version: string): Promise<void
     git -c user.name=Ada -c user.email=ada@example.org commit -qm ${version}`)
 }
 
-/** Makes the laptop's Muster another build. The next deploy upgrades the hosts to it. */
+/**
+ * Makes the operator's copy of Muster a different build, so that the next deploy upgrades the hosts.
+ */
 export function upgradeMuster(): void {
   appendFileSync(`${HOME}/muster/dist/main.js`, '// another build\n')
 }
 
-/** Runs `muster` in an application's folder. */
+/** Runs `muster` in an application's directory. */
 export function muster(application: string, ...args: string[]) {
   return run(...musterCommand(application, ...args))
 }

@@ -1,4 +1,6 @@
-/** Plays a provider of rented servers. Its API routes the shared address to the balancer that asks. */
+/**
+ * Simulates a hosting provider whose API routes the virtual IP to the load balancer that requests it.
+ */
 import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { ADDRESS, type Host } from './host.ts'
@@ -14,7 +16,7 @@ fetch(\`http://${API.host}:${API.port}/\${action}/\${ip}\`, { signal: AbortSigna
 `
 
 export class Provider implements Disposable {
-  /** The name of the balancer that gets the visitors. */
+  /** The name of the load balancer that currently holds the virtual IP. */
   holder: string | undefined
   readonly #server = createServer()
 

@@ -1,9 +1,9 @@
 import { execFile } from 'node:child_process'
 
-/** The folder that `site.sh` has made. On the hosts, it is /mnt. */
+/** The directory that `site.sh` created. It is mounted on the hosts as /mnt. */
 export const FILES = process.env['SITE_FILES'] ?? ''
 
-/** Runs a command to its end, or for five minutes. Never throws. */
+/** Runs a command until it exits, for at most five minutes. Never throws. */
 export function run(...[program = '', ...args]: string[]): Promise<{ status: number; output: string }> {
   return new Promise(resolve => {
     const options = { timeout: 300_000, maxBuffer: 2 ** 28 }
@@ -13,7 +13,10 @@ export function run(...[program = '', ...args]: string[]): Promise<{ status: num
   })
 }
 
-/** Runs lines of the shell. @param shell the command that takes them. @returns the output. @throws if a line fails */
+/**
+ * Runs a shell script, and returns its output. Throws if a line fails.
+ * @param shell The command that receives the script as its last argument.
+ */
 export async function sh(lines: string, shell: readonly string[] = ['sh', '-c']): Promise<string> {
   const { status, output } = await run(...shell, `set -e; ${lines}`)
   if (status !== 0) throw new Error(`${lines}\nhas failed: ${output}`)

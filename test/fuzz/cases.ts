@@ -4,17 +4,20 @@ import { type Random, seededRandom } from '../../src/base/tools/index.ts'
 import { mutated } from './mutate.ts'
 import type { Target } from './target.ts'
 
-/** The message of a thread that is ready to take jobs. */
+/** The message that a worker thread sends when it is ready for jobs. */
 export const READY = 'ready'
 
 /**
- * Indexes of what a thread and its watcher share: the number of the case under way, and 1 when it is to
- * be the last.
+ * Indexes into the array that a worker thread shares with the main thread. `CASE` holds the number of
+ * the current case, and `OVER` is set to 1 to make the worker stop after that case.
  */
 export const CASE = 0
 export const OVER = 1
 
-/** A stretch of a target's cases. Case `n` of a seed is the same in every run, whatever runs before it. */
+/**
+ * A range of a target's cases. For a given seed, case `n` is the same in every run, regardless of what
+ * ran before it.
+ */
 export interface Job {
   readonly target: string
   readonly seed: number
@@ -27,11 +30,11 @@ export interface JobResult {
   readonly accepted: number
   readonly refused: number
   readonly slowest: { readonly nth: number; readonly ms: number }
-  /** The heap in use after the last case and a collection. */
+  /** The heap in use after the last case, measured after a garbage collection. */
   readonly heapBytes: number
 }
 
-/** Something escaped that is neither a response nor a refusal. */
+/** A case that threw an unexpected error, instead of accepting or refusing its input. */
 export interface Escape {
   readonly nth: number
   readonly sample: string
@@ -40,9 +43,10 @@ export interface Escape {
 }
 
 /**
- * Runs cases one after the other. A state lives for `stateCases`; a stretch that starts inside one runs it from its start.
- * @param onCase is told the number of each case before it begins
- * @param isOver is asked before each case; what has been run until then is the result
+ * Runs a job's cases in order. The target's state is recreated every `stateCases` cases, so a job that
+ * starts partway through a state's lifetime first runs that state's earlier cases.
+ * @param onCase called with the number of each case before it runs
+ * @param isOver called before each case. If it returns true, the result covers the cases run so far
  */
 export async function runCases(
   target: Target,
@@ -76,7 +80,10 @@ export async function runCases(
   return { accepted, refused, slowest, heapBytes: heapBytes() }
 }
 
-/** From here on a case is taken twice: others may have had the CPU. */
+/**
+ * A stateless case that is slower than this is timed again, because other processes may have had the
+ * CPU.
+ */
 const SLOW_MS = 20
 
 async function timeOf(target: Target, seed: number, nth: number): Promise<number> {
@@ -88,7 +95,7 @@ async function timeOf(target: Target, seed: number, nth: number): Promise<number
   return performance.now() - startMs
 }
 
-/** The input of a case, for whoever wants to see it. */
+/** Returns a case's input, for display. */
 export function inputOf(
   target: Target,
   seed: number,
@@ -98,7 +105,10 @@ export function inputOf(
   return { sample: sample.name, bytes }
 }
 
-/** Different for each case of a seed: the step is odd, so that it comes back to a number only after 2^32 cases. */
+/**
+ * Returns a different generator for each case of a seed. The multiplier of `nth` is odd, so the derived
+ * seeds only repeat after 2^32 cases.
+ */
 function caseRandom(seed: number, nth: number): Random {
   return seededRandom(Math.imul(seed, 0x85eb_ca6b) + Math.imul(nth, 0x9e37_79b1))
 }
@@ -107,7 +117,7 @@ function stateRandom(seed: number, nth: number): Random {
   return caseRandom(~seed, nth)
 }
 
-/** After a collection, so that only what is held counts. */
+/** Measures the heap after a garbage collection, so that only reachable memory counts. */
 function heapBytes(): number {
   setFlagsFromString('--expose_gc')
   const collect = runInNewContext('gc') as () => void

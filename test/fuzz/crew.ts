@@ -2,19 +2,28 @@ import { once } from 'node:events'
 import { Worker } from 'node:worker_threads'
 import { CASE, type Escape, type Job, type JobResult, OVER, READY } from './cases.ts'
 
-/** A case that takes longer than this hangs, if it does so again and again. */
+/** A case counts as hanging if it repeatedly takes longer than this. */
 export const CASE_MS_MAX = 1000
-/** CPU time of all threads meanwhile: less, and the case has only waited for a CPU that others had. */
+/**
+ * The CPU time that all threads together must have used before a slow case counts as hanging. With
+ * less, the case may only have been waiting for a CPU.
+ */
 const CASE_CPU_MS_MIN = 2 * CASE_MS_MAX
-/** Whoever waits for what never comes needs no CPU at all; and nobody has to wait so long for one. */
+/**
+ * After this long, a case counts as hanging whatever its CPU use. A case that awaits a promise that
+ * never settles uses no CPU time, and no case has to wait this long for a CPU.
+ */
 const CASE_WAIT_MS_MAX = 10 * CASE_MS_MAX
 const HANGS_TRIES = 3
 const WATCH_MS = 100
-/** Memory limits, of a thread's heap and of the process when a watcher looks; a case reads 4 KiB. */
+/**
+ * The memory limits for a worker thread's heap, and for the whole process, which is checked every
+ * `WATCH_MS`. For comparison, a case reads at most 4 KiB of input by default.
+ */
 const HEAP_MIB_MAX = 512
 const RSS_BYTES_MAX = 2 * 2 ** 30
 
-/** A case that did not come to its end. */
+/** A case that didn't finish. */
 export interface Stuck {
   readonly nth: number
   readonly what: string
@@ -22,12 +31,15 @@ export interface Stuck {
 
 export type Outcome = JobResult | Escape | Stuck
 
-/** One thread that runs jobs one after the other, and its watcher. A thread that hangs is ended, and the case is known. */
+/**
+ * Runs jobs one at a time in a worker thread, and monitors that thread. If the thread hangs, it is
+ * terminated and the outcome names the case that it was running.
+ */
 export class CrewMember {
   readonly #at = new Int32Array(new SharedArrayBuffer(8))
   #worker: Worker | undefined
 
-  /** @param signal ends the job after the case that is under way; the outcome is what it has met until then */
+  /** @param signal stops the job after the current case. The outcome covers the cases run so far */
   async run(job: Job, signal?: AbortSignal): Promise<Outcome> {
     const end = () => void Atomics.store(this.#at, OVER, 1)
     Atomics.store(this.#at, OVER, signal?.aborted === true ? 1 : 0)
@@ -99,13 +111,16 @@ export class CrewMember {
   }
 }
 
-/** A thread does not take over how this one reads TypeScript. */
+/**
+ * A worker thread doesn't inherit this thread's TypeScript loader, so it has to register tsx itself.
+ */
 const ENTRY = `import('tsx/esm/api').then(tsx => (tsx.register(), import(${JSON.stringify(new URL('./worker.ts', import.meta.url).href)})))`
 const HANGS = `takes longer than ${CASE_MS_MAX} ms`
 
 /**
- * Whether a case hangs: it is busy, or it waits for a promise that nobody keeps.
- * @param cpuMs CPU time of all threads since it began
+ * Returns whether a case hangs, either by computing for too long or by awaiting a promise that never
+ * settles.
+ * @param cpuMs the CPU time of all threads since the case began
  */
 export function isTooLong(wallMs: number, cpuMs: number): boolean {
   return wallMs > CASE_WAIT_MS_MAX || (wallMs > CASE_MS_MAX && cpuMs > CASE_CPU_MS_MIN)

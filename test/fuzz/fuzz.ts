@@ -3,15 +3,18 @@ import { CrewMember, type Outcome } from './crew.ts'
 import type { Target } from './target.ts'
 
 /**
- * The result of one target's run. `accepted` and `refused` together are its cases: nothing else may
- * happen to an input.
+ * The result of fuzzing one target. `accepted` and `refused` add up to the number of cases, because any
+ * other outcome is a failure.
  */
 export interface Report {
   readonly target: string
   readonly accepted: number
   readonly refused: number
   readonly slowest: { readonly nth: number; readonly ms: number }
-  /** Between a thread's first stretch and its last, both after a collection; of the thread that grew most. */
+  /**
+   * The largest heap growth of any thread between its first and last job, measured after garbage
+   * collection.
+   */
   readonly heapGrowthBytes: number
   readonly ms: number
 }
@@ -24,7 +27,7 @@ export interface FuzzOptions {
   readonly signal?: AbortSignal
 }
 
-/** An input did what none may do; the message says how to replay it. */
+/** An input caused an unexpected error or a hang. The message includes the command that replays it. */
 export class FuzzFailure extends Error {
   constructor(target: string, seed: number, { nth, ...found }: Escape | { nth: number; what: string }) {
     const input = 'hex' in found ? `\nfrom ${found.sample}: ${found.hex}` : ''
@@ -33,14 +36,21 @@ export class FuzzFailure extends Error {
   }
 }
 
-/** Compiled code and the allocator's slack; a leak of 20 bytes an input shows in a million. */
+/**
+ * Leaves room for compiled code and allocator overhead, but still detects a leak of 20 bytes per input
+ * over a million cases.
+ */
 const HEAP_GROWTH_BYTES_MAX = 16 << 20
-/** Stretches a target is cut into for each thread; after each its heap is looked at. */
+/**
+ * The number of jobs per thread into which a target's cases are split. The heap is measured after each
+ * job.
+ */
 const STRETCHES = 8
 
 /**
- * Runs a target's cases on all members of the crew.
- * @throws FuzzFailure when anything but a response or a refusal comes out, when a case hangs, and when the heap does not stay flat
+ * Runs a target's cases on all the worker threads in `crew`.
+ * @throws FuzzFailure if a case hangs, or does anything other than accept or refuse its input
+ * @throws Error if the heap grows by more than `HEAP_GROWTH_BYTES_MAX`
  */
 export async function fuzz(
   target: Target,
@@ -76,7 +86,7 @@ export async function fuzz(
   }
 }
 
-/** All cases of a target, in stretches that begin with a state. */
+/** Splits a target's cases into jobs, each of which starts with a fresh state. */
 function stretchesOf(target: Target, threads: number, { cases, seed }: FuzzOptions): Job[] {
   const states = Math.ceil(cases / target.stateCases / threads / STRETCHES)
   const count = Math.max(1, states) * target.stateCases
@@ -84,7 +94,7 @@ function stretchesOf(target: Target, threads: number, { cases, seed }: FuzzOptio
   return starts.map(from => ({ target: target.name, seed, from, count: Math.min(count, cases - from) }))
 }
 
-/** One member takes stretches until none is left, somebody failed, or the run is ended. */
+/** Runs jobs on one worker thread until none are left, any thread fails, or the run is aborted. */
 async function runSome(
   member: CrewMember,
   stretches: Job[],

@@ -8,10 +8,14 @@ import { runHostileMember } from './member/run.ts'
 import type { Target } from './target.ts'
 import { targets } from './targets.ts'
 
-// npm run fuzz                                                 ten million cases over all decoders
-// npm run fuzz -- --target rpc-server --cases 1000000 --seed 7      the seed replays the very same inputs
-// npm run fuzz -- --target rpc-server --seed 7 --case 4711          one case, and what it is
-// npm run fuzz -- --member all                                 a hostile member attacks real agents for 30 minutes
+// Run ten million cases, divided among all decoders:
+//   npm run fuzz
+// Fuzz one target. The same seed always produces the same inputs:
+//   npm run fuzz -- --target rpc-server --cases 1000000 --seed 7
+// Replay one case, and print its input:
+//   npm run fuzz -- --target rpc-server --seed 7 --case 4711
+// Let a hostile member attack real agents for 30 minutes:
+//   npm run fuzz -- --member all
 
 const CASES = 10_000_000
 const USAGE = `usage: npm run fuzz -- [--target NAME] [--cases N] [--seed N] [--seconds N] [--case N] [--threads N]
@@ -48,7 +52,7 @@ else
   process.exitCode =
     values.case === undefined ? await runAll() : await replay(wanted[0] as Target, Number(values.case))
 
-/** Ends the process with 2 when it cannot read them. */
+/** Parses the command-line arguments, and exits with status 2 if they are invalid. */
 function valuesOf(args: string[]) {
   try {
     return parseArgs({
@@ -84,7 +88,7 @@ async function runMember(): Promise<number> {
   return faults.length + limits.length > 0 ? 1 : 0
 }
 
-/** Each target gets its share, whole states of it. */
+/** Fuzzes the selected targets in turn, dividing the cases among them according to their `share`. */
 async function runAll(): Promise<number> {
   const ending = new AbortController()
   const late = setTimeout(() => ending.abort(), Math.min(seconds * 1000, 2 ** 31 - 1))
@@ -116,7 +120,8 @@ async function runAll(): Promise<number> {
       say(reports.at(-1) as Report)
     } catch (failure) {
       failed++
-      console.error(failure instanceof Error ? failure.message : failure) // the other decoders are tried all the same
+      // Report the failure, and continue with the other decoders.
+      console.error(failure instanceof Error ? failure.message : failure)
     }
   }
   clearTimeout(late)
@@ -145,7 +150,7 @@ function sumUp(reports: readonly Report[], failed: number, tookSeconds: number):
   console.log(`${counts}, ${verdict}; seed ${seed}`)
 }
 
-/** Shows the input before it runs it: it may be the last thing that happens here. */
+/** Replays one case. It prints the input first, because the case may hang or crash the process. */
 async function replay(target: Target, nth: number): Promise<number> {
   const { sample, bytes } = inputOf(target, seed, nth)
   console.log(`case ${nth} of ${target.name}, seed ${seed}: ${bytes.length} bytes, from ${sample}`)

@@ -13,7 +13,7 @@ export function chosen<T>(items: readonly T[], random: Random): T {
   return items[random.below(items.length)] as T
 }
 
-/** Mutations that suit any bytes. */
+/** Mutations that work on any input, regardless of its format. */
 export const BYTE_MUTATIONS: readonly Mutation[] = [
   flipBits,
   flipBits,
@@ -38,21 +38,24 @@ export function cut(bytes: Uint8Array, { random }: Source): Uint8Array {
   return random.below(4) === 0 ? bytes.slice(at) : bytes.slice(0, at)
 }
 
-/** The head of one and the tail of another. */
+/** Joins the beginning of the input to the end of a random sample. */
 export function splice(bytes: Uint8Array, { random, corpus }: Source): Uint8Array {
   const other = chosen(corpus, random).bytes
   const tail = other.subarray(random.below(other.length + 1))
   return Buffer.concat([bytes.subarray(0, random.below(bytes.length + 1)), tail])
 }
 
-/** Repeats a stretch in place: entries, layers and headers come twice. */
+/** Duplicates a range of bytes in place, so that entries, framing layers or headers appear twice. */
 export function double(bytes: Uint8Array, { random }: Source): Uint8Array {
   const start = random.below(bytes.length + 1)
   const end = start + random.below(bytes.length - start + 1)
   return Buffer.concat([bytes.subarray(0, end), bytes.subarray(start)])
 }
 
-/** Bytes that begin something: layers, msgpack's long forms, numbers at their edges. */
+/**
+ * Byte values with a special meaning: the types of memberlist's framing layers, the first bytes of
+ * MessagePack's long formats, and boundary values.
+ */
 const HEADS = [
   0, 1, 6, 7, 8, 9, 0x0a, 0x0c, 0x0d, 0x7f, 0x80, 0x8f, 0x90, 0x9f, 0xa0, 0xbf, 0xc0, 0xc1, 0xc4, 0xc6,
   0xc7, 0xc9, 0xca, 0xcb, 0xcf, 0xd0, 0xd3, 0xd4, 0xd8, 0xd9, 0xda, 0xdb, 0xdc, 0xdd, 0xde, 0xdf, 0xe0,
@@ -64,7 +67,7 @@ function extremeByte(bytes: Uint8Array, { random }: Source): Uint8Array {
   return bytes
 }
 
-/** A long form with a length of any size, from nothing to four gigabytes. */
+/** Inserts a type byte followed by an extreme 32-bit length, from zero to 4 GiB. */
 function extremeLength(bytes: Uint8Array, { random }: Source): Uint8Array {
   const length = chosen([0, 1, 0x7f, 0xffff, 0x10000, 0x1400001, 0x7fff_ffff, 0xffff_ffff], random)
   const at = random.below(bytes.length + 1)

@@ -2,20 +2,21 @@ import type { Random } from '../../src/base/tools/index.ts'
 import { encodeMsgpack, Float64, type MsgpackValue } from '../../src/base/codec/index.ts'
 import type { Source } from './mutate-bytes.ts'
 
-/** One value inside a buffer, wherever it stands. */
+/** The position of one MessagePack value in a buffer, at any nesting depth. */
 interface Span {
   readonly start: number
   readonly end: number
-  /** In a map: key and value together start here. */
+  /** For a value in a map, the offset at which its key starts. */
   readonly entryStart: number
-  /** The map or list around it; undefined at the top. */
+  /** The enclosing map or list. Undefined for a top-level value. */
   readonly parent: Span | undefined
   readonly kind: 'map' | 'list' | 'blob' | 'int' | 'other'
 }
 
 /**
- * Changes a message where its values are, so that all around stays well-formed: a value becomes another of any type, or
- * one from elsewhere; an entry comes twice or not at all; counts and lengths lie; lists lie in one another too deeply.
+ * Mutates one MessagePack value, and leaves the bytes around it intact. It replaces the value with an
+ * extreme one or one from elsewhere, duplicates or removes an entry, falsifies a count or length, nests
+ * lists or maps too deeply, or switches to another encoding.
  */
 export function spliceValues(bytes: Uint8Array, { random, corpus }: Source): Uint8Array {
   const spans = spansOf(bytes, random.below(3) === 0 ? 0 : 1)
@@ -52,7 +53,7 @@ export function spliceValues(bytes: Uint8Array, { random, corpus }: Source): Uin
   }
 }
 
-/** Everything that Go's codecs, ours or a person would not expect in a field. */
+/** Values that Go's codecs, our own codec or a programmer wouldn't expect in a field. */
 const EXTREMES: readonly Uint8Array[] = [
   ...([
     null,
@@ -104,7 +105,7 @@ const EXTREMES: readonly Uint8Array[] = [
 ].map(value => encodeMsgpack(value as MsgpackValue, 'new'))
 const DEEP = [31, 33, 40, 1000]
 const COUNTS = [0, 1, 15, 16, 0xffff, 0x1_0000, 0x7fff_ffff, 0xffff_ffff]
-/** A message of more values is changed in its first ones. */
+/** If a message has more values than this, only the first ones are mutated. */
 const SPANS_MAX = 256
 
 function replaced(bytes: Uint8Array, start: number, end: number, by: Uint8Array): Uint8Array {
@@ -116,7 +117,10 @@ function valueFrom(bytes: Uint8Array, spans: readonly Span[], random: Random): U
   return span === undefined ? Uint8Array.of(0xc0) : bytes.slice(span.start, span.end)
 }
 
-/** The entry once more, or gone, and the count of what holds it as it should be then, where it fits into its one byte. */
+/**
+ * Duplicates or removes an entry. The count of the enclosing map or list is adjusted to match, as long
+ * as it fits in a one-byte header.
+ */
 function recounted(bytes: Uint8Array, { parent, entryStart, end }: Span, by: 1 | -1): Uint8Array {
   if (parent === undefined) return bytes
   const head = bytes[parent.start] as number
@@ -130,7 +134,7 @@ function recounted(bytes: Uint8Array, { parent, entryStart, end }: Span, by: 1 |
   return out
 }
 
-/** The same contents under another count or length. */
+/** Replaces a value's first byte with a header that has a false count or length. */
 function lying(bytes: Uint8Array, { start, end, kind }: Span, random: Random): Uint8Array {
   if (kind === 'int' || kind === 'other') return bytes
   const head = Buffer.alloc(5)
@@ -139,7 +143,7 @@ function lying(bytes: Uint8Array, { start, end, kind }: Span, random: Random): U
   return replaced(bytes, start, Math.min(end, start + 1), head)
 }
 
-/** In so many lists or maps of one. */
+/** Nests a value deeply inside single-element lists or maps. */
 function wrapped(bytes: Uint8Array, { start, end }: Span, random: Random): Uint8Array {
   const depth = DEEP[random.below(DEEP.length)] as number
   const around =
@@ -152,7 +156,9 @@ function wrapped(bytes: Uint8Array, { start, end }: Span, random: Random): Uint8
   )
 }
 
-/** A text as bytes, a number in nine bytes: forms that other encoders write. */
+/**
+ * Re-encodes a value as other encoders might, for example a string as binary or an integer in 9 bytes.
+ */
 function otherForm(bytes: Uint8Array, { start, end, kind }: Span, random: Random): Uint8Array {
   const head = bytes[start] as number
   if (kind === 'blob' && head >= 0xa0 && head <= 0xbf) {
@@ -170,7 +176,7 @@ function otherForm(bytes: Uint8Array, { start, end, kind }: Span, random: Random
   return replaced(bytes, start, end, long)
 }
 
-/** Values one after the other from `start`, and those in them, as far as they make sense. */
+/** Finds the consecutive values from `start`, including nested values, until the data is malformed. */
 function spansOf(bytes: Uint8Array, start: number): Span[] {
   const spans: Span[] = []
   let at = start
@@ -182,7 +188,10 @@ function spansOf(bytes: Uint8Array, start: number): Span[] {
   return spans
 }
 
-/** Where the value at `at` ends; undefined when it does not. */
+/**
+ * Adds the value at `at` and its nested values to `spans`. Returns the offset of its end, or undefined
+ * if it is truncated or exceeds the limits on depth and `SPANS_MAX`.
+ */
 function walk(
   bytes: Uint8Array,
   at: number,

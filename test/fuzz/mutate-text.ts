@@ -1,7 +1,7 @@
 import type { Random } from '../../src/base/tools/index.ts'
 import { chosen, cut, double, insert, type Source, splice } from './mutate-bytes.ts'
 
-/** Changes a text: its lines, its words, its brackets, its numbers, and now and then its very bytes. */
+/** Mutates the lines, words, brackets or numbers of a text, and occasionally its raw bytes. */
 export function mutateText(bytes: Uint8Array, words: readonly string[], from: Source): Uint8Array {
   const { random } = from
   const how = random.below(16)
@@ -19,7 +19,7 @@ export function mutateText(bytes: Uint8Array, words: readonly string[], from: So
   )
 }
 
-/** Texts that break readers. */
+/** Strings that tend to break parsers. */
 const EXTREMES = [
   '',
   '\0',
@@ -139,7 +139,7 @@ function numberChanged(text: string, random: Random): string {
   )
 }
 
-/** Many brackets that are never closed, or few. */
+/** Inserts between 1 and 2,000 opening brackets without closing them. */
 function nested(text: string, random: Random): string {
   const times = chosen([1, 2, 30, 200, 2000], random)
   return inserted(text, chosen(BRACKETS, random).repeat(times), random)

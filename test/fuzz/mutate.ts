@@ -5,10 +5,12 @@ import { mutateText } from './mutate-text.ts'
 import type { Sample, Target } from './target.ts'
 
 const BYTES_MAX = 4096
-/** Half of all changes know where values are. */
+/** Half of all mutations are aware of the MessagePack structure. */
 const MUTATIONS: readonly Mutation[] = [...BYTE_MUTATIONS, ...BYTE_MUTATIONS.map(() => spliceValues)]
 
-/** A sample of the target's corpus, and its bytes after one to four mutations. */
+/**
+ * Picks a sample from the target's corpus, and applies one to four mutations to a copy of its bytes.
+ */
 export function mutated(target: Target, random: Random): { sample: Sample; bytes: Uint8Array } {
   const { corpus } = target
   const sample = chosen(corpus, random)

@@ -6,34 +6,43 @@ export interface Sample {
   readonly bytes: Uint8Array
 }
 
-/** Reads one input as an agent would. True: read; false: refused, in the decoder's own words. Whatever is thrown has escaped. */
+/**
+ * Decodes one input as an agent would. Returns true if the decoder accepted the input, and false if it
+ * refused the input in the expected way. Any exception is a failure.
+ */
 export type Run<S extends Sample> = (
   sample: S,
   bytes: Uint8Array,
   random: Random,
 ) => boolean | Promise<boolean>
 
-/** One decoder under attack. */
+/** A decoder to fuzz. */
 export interface Target<S extends Sample = Sample> {
   readonly name: string
-  /** The kind of mutations that make sense. */
+  /** Selects the mutations that suit the format. */
   readonly family: 'binary' | 'text'
   readonly corpus: readonly S[]
-  /** Words of the format, for text; spliced in as they are. */
+  /** Keywords of a text format, which mutations insert verbatim. */
   readonly words?: readonly string[]
   /** Inputs are cut off here after mutation. Default 4096 bytes. */
   readonly bytesMax?: number
-  /** Its part of all cases; what is quick gets more. */
+  /** The target's weight when the cases are divided among the targets. Fast targets get more. */
   readonly share: number
   /** The number of cases in `npm run test:slow`. They take two seconds or less. */
   readonly casesInTest: number
-  /** How many cases one state lives for; 1 when nothing is kept. A case is replayed from the start of its state. */
+  /**
+   * How many consecutive cases share one state, or 1 if the target is stateless. Replaying a case also
+   * runs the earlier cases that share its state.
+   */
   readonly stateCases: number
-  /** A fresh reader, with fresh state. */
+  /** Creates a decoder with fresh state. */
   start(random: Random): Run<S>
 }
 
-/** Keeps the sample's type together with its reader's while targets of all kinds stand in one list. */
+/**
+ * Checks that a target's corpus and decoder use the same sample type, and then erases that type so that
+ * all targets fit in one list.
+ */
 export function target<S extends Sample>(made: Target<S>): Target {
   return made as unknown as Target
 }

@@ -1,4 +1,7 @@
-/** The thread that runs cases. It says which one it is at through shared memory, so that a watcher knows even while it hangs. */
+/**
+ * The worker thread that runs cases. It writes the current case number to shared memory, so that the
+ * main thread can read it even if this thread hangs.
+ */
 import { parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../src/base/tools/index.ts'
 import { CASE, type Job, OVER, READY, runCases } from './cases.ts'

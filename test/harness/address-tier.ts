@@ -1,4 +1,4 @@
-/** Load balancers that share virtual IPs, and web servers, in one LAN. */
+/** A test tier with web servers and load balancers that share virtual IPs, all on one LAN. */
 import { execFile } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { isIPv6 } from 'node:net'
@@ -15,10 +15,10 @@ import { type MusterConfig, LONG_TIMEOUT_CHECK, readyIn } from './tier.ts'
 import { TestProcess } from './test-process.ts'
 import { eventually, until } from './wait.ts'
 
-/** The balancers are the hosts 1, 2 …, and the servers begin here. */
+/** The host number of the first server. The load balancers are numbered from 1. */
 const FIRST_SERVER = 11
 const FIRST_SHARED = 50
-/** Before the table of a planned move, which has -310. */
+/** Makes the drop rules run before a switchover's nftables table, whose priority is -310. */
 const CUT_PRIORITY = -400
 
 export interface AddressTierConfig {
@@ -26,38 +26,48 @@ export interface AddressTierConfig {
   readonly balancers?: number
   /** Default: 1. */
   readonly servers?: number
-  /** The family of each shared address. Default: one of IPv4. Empty: no `balancer.address`. */
+  /**
+   * The IP version of each virtual IP. Default: one IPv4 address. If the list is empty, the load
+   * balancers have no virtual IP.
+   */
   readonly families?: readonly (4 | 6)[]
-  /** More settings of each balancer. They replace the keys of the same name in each section. */
+  /** Extra settings for each load balancer. They override the keys of the same name in each section. */
   readonly settings?: (tier: AddressTier, name: string) => MusterConfig
-  /** More variables for the balancers' agents. */
+  /** Extra environment variables for the load balancers' agents. */
   readonly env?: Readonly<Record<string, string>>
-  /** The application. Default: `PLAIN_WEBAPP`. */
+  /** The application that the servers run. Default: `PLAIN_WEBAPP`. */
   readonly webapp?: string
 }
 
-/** The processes of a balancer that can be killed. `keepalived` is both its parent and its child. */
+/**
+ * The processes that a test can kill on a load balancer. `keepalived` means both keepalived's parent
+ * process and its child.
+ */
 export type Victim = 'haproxy' | 'agent' | 'keepalived' | 'keepalived-parent' | 'keepalived-child'
 
-/** A shared address has appeared on a balancer's interface. */
+/** Records that a virtual IP appeared on a load balancer's interface. */
 export interface SeenMove {
   readonly ip: string
   readonly to: string
-  /** By `systemClock`. */
+  /** The time according to `systemClock`. */
   readonly atMs: number
 }
 
 /**
- * Real agents with both keys, HAProxy and keepalived. The balancers are `lb-1`, `lb-2` …, and the
- * servers `web-1` …, in pool `web`. Each has the interface `data`. Needs root.
+ * Runs real agents, HAProxy and keepalived, with a cluster key and a balancer key. The load balancers
+ * are named `lb-1`, `lb-2` and so on. The servers are named `web-1` and so on, and are in the pool
+ * `web`. Each host's network interface is called `data`. Requires root.
  */
 export class AddressTier extends MachineTier {
   readonly servers: Machine[] = []
-  /** The shared addresses. */
+  /** The virtual IPs. */
   readonly addresses: readonly string[]
   readonly clusterKey = randomBytes(32).toString('base64')
   readonly balancerKey = randomBytes(32).toString('base64')
-  /** All moves so far, as the kernels have reported them. The first active balancer counts, too. */
+  /**
+   * Every move of a virtual IP so far, as reported by the kernel. The initial assignment to a load
+   * balancer also counts as a move.
+   */
   readonly moves: SeenMove[] = []
   readonly #config: AddressTierConfig
   readonly #monitors = new Map<number, TestProcess>()
@@ -71,13 +81,13 @@ export class AddressTier extends MachineTier {
     )
   }
 
-  /** Lays the network, and starts no agent. */
+  /** Creates the hosts and their network, without starting any agents. */
   static async lay(config: AddressTierConfig = {}): Promise<AddressTier> {
     const { balancers, servers } = hostsOf(config)
     return new AddressTier(await Machines.open([...balancers, ...servers], 'lan'), config)
   }
 
-  /** Starts all agents, and does not wait for them. */
+  /** Creates the hosts and starts all agents, without waiting for them to be ready. */
   static async start(config: AddressTierConfig = {}): Promise<AddressTier> {
     const tier = await AddressTier.lay(config)
     const { balancers, servers } = hostsOf(config)
@@ -86,7 +96,7 @@ export class AddressTier extends MachineTier {
     return tier
   }
 
-  /** Starts the agent of the next balancer that `lay` has made room for. */
+  /** Starts the agent of the next load balancer, on a host that `lay` created. */
   addBalancer(): Machine {
     const host = this.balancers.length + 1
     const name = `lb-${host}`
@@ -107,7 +117,7 @@ export class AddressTier extends MachineTier {
     return machine
   }
 
-  /** Starts the agent of the next server that `lay` has made room for. */
+  /** Starts the agent of the next server, on a host that `lay` created. */
   addServer(): Machine {
     const host = FIRST_SERVER + this.servers.length
     const name = `web-${this.servers.length + 1}`
@@ -120,7 +130,7 @@ export class AddressTier extends MachineTier {
     return super.startAgain(name, host, { ...(host < FIRST_SERVER && this.#config.env), ...env })
   }
 
-  /** The first shared address. */
+  /** The first virtual IP. */
   get address(): string {
     return this.addresses[0] as string
   }
@@ -129,12 +139,15 @@ export class AddressTier extends MachineTier {
     return this.siteAt(this.address)
   }
 
-  /** @param ip a shared address, or a balancer's own */
+  /** @param ip A virtual IP, or a load balancer's own IP address. */
   siteAt(ip: string): string {
     return `http://${isIPv6(ip) ? `[${ip}]` : ip}:${this.ports.site}/`
   }
 
-  /** The balancers with power that have the address on their interface. Asks the kernel, and no agent. */
+  /**
+   * Returns the load balancers that are powered on and have the virtual IP on their interface. This
+   * queries the kernel rather than the agents.
+   */
   async activeBalancers(ip = this.address): Promise<Machine[]> {
     const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
     const responses = await Promise.all(running.map(({ host }) => this.hasAddress(host, ip)))
@@ -147,13 +160,19 @@ export class AddressTier extends MachineTier {
     )
   }
 
-  /** The balancer to which clients send their packets now, by this process's ARP cache. */
+  /**
+   * Returns the name of the load balancer that clients currently send their packets to, according to
+   * the test process's ARP cache.
+   */
   async balancerInArpCache(ip = this.address): Promise<string | undefined> {
     const { stdout } = await promisify(execFile)(programPath('ip'), ['neigh', 'show', ip])
     return this.balancers.find(({ host }) => stdout.includes(this.machines.network.mac(host)))?.name
   }
 
-  /** Waits until exactly one balancer has the address. @param former must not be that balancer */
+  /**
+   * Waits until exactly one load balancer holds the virtual IP.
+   * @param former Keep waiting while this load balancer holds it.
+   */
   async untilActive(ip = this.address, former?: Machine): Promise<Machine> {
     const [name] = await eventually(
       async () => (await this.activeBalancers(ip)).map(active => active.name),
@@ -162,7 +181,7 @@ export class AddressTier extends MachineTier {
     return this.balancers.find(balancer => balancer.name === name) as Machine
   }
 
-  /** Waits until each balancer with power sends requests to all servers. */
+  /** Waits until every load balancer that is powered on has all servers in rotation. */
   async untilServing(): Promise<void> {
     for (const { name, host, agent } of this.balancers)
       if (this.machines.hasPower(host))
@@ -173,9 +192,12 @@ export class AddressTier extends MachineTier {
   }
 
   /**
-   * Asks each balancer with power whether all of them could take each address.
-   * @param drained a balancer that must be drained
-   * @returns what is missing. Undefined if nothing is. @throws while an agent does not answer
+   * Checks that every load balancer that is powered on sees each virtual IP as stable: one load
+   * balancer is active, no move is in progress, and all of them are ready. Each must also have all
+   * servers in rotation.
+   * @param drained A load balancer that is expected to be drained instead of ready.
+   * @returns The first problem found, or undefined if there is none.
+   * @throws If an agent doesn't respond.
    */
   async unsteadiness(drained?: Machine): Promise<string | undefined> {
     const running = this.balancers.filter(({ host }) => this.machines.hasPower(host))
@@ -203,7 +225,10 @@ export class AddressTier extends MachineTier {
     return undefined
   }
 
-  /** Waits until each balancer with power could take each address. @returns the active balancer of the first one */
+  /**
+   * Waits until `unsteadiness` finds no problem.
+   * @returns The load balancer that holds the first virtual IP.
+   */
   async untilSteady(): Promise<Machine> {
     await eventually(
       () => this.unsteadiness(),
@@ -212,7 +237,11 @@ export class AddressTier extends MachineTier {
     return await this.untilActive()
   }
 
-  /** Asks by ARP, as a client, for one second. @returns the names of the balancers that answer, sorted; for an unknown host, the hardware address */
+  /**
+   * Sends ARP requests for the IP address from the client's interface for one second.
+   * @returns The sorted names of the load balancers that reply. Any other host is listed by its MAC
+   *   address.
+   */
   async arping(ip = this.address): Promise<string[]> {
     const { network } = this.machines
     const argv = ['-b', '-w', '1', '-I', network.clientCable, ip]
@@ -224,7 +253,10 @@ export class AddressTier extends MachineTier {
       .sort()
   }
 
-  /** The pids of a balancer's processes, in its own namespace. Parents come first. */
+  /**
+   * Returns the PIDs of the victim's processes, as seen in the machine's PID namespace. Parents come
+   * before their children.
+   */
   pidsOf({ host }: Pick<Machine, 'host'>, victim: Victim): number[] {
     const all = this.machines.processes(host).list()
     if (victim === 'agent')
@@ -240,20 +272,29 @@ export class AddressTier extends MachineTier {
       .map(({ pid }) => pid)
   }
 
-  /** Nothing starts a killed agent again: call `startAgain`. @throws if the victim does not run */
+  /**
+   * Sends a signal to the victim's processes. A killed agent isn't restarted until you call
+   * `startAgain`.
+   * @throws If the victim isn't running.
+   */
   async kill(machine: Omit<Machine, 'agent'>, victim: Victim, signal = 'KILL'): Promise<void> {
     const pids = this.pidsOf(machine, victim).join(' ')
     if (pids === '') throw new Error(`${victim} does not run on ${machine.name}`)
-    // A child can end by itself when its parent has got the signal.
+    // Ignore failures, because a child may exit on its own once its parent has received the signal.
     await this.machines.processes(machine.host).exec('sh', '-c', `kill -s ${signal} ${pids}; true`)
   }
 
-  /** Drops the VRRP packets that arrive at these balancers, until `heal` or their next boot. */
+  /**
+   * Drops the VRRP packets that arrive at these load balancers, until `heal` is called or they reboot.
+   */
   async cutVrrp(at: readonly Machine[] = this.balancers): Promise<void> {
     await Promise.all(at.map(balancer => this.#drop(balancer, 'meta l4proto 112')))
   }
 
-  /** Drops all that a balancer gets from the servers' machines, until `heal` or its next boot. */
+  /**
+   * Drops all packets that a load balancer receives from the servers' hosts, until `heal` is called or
+   * the load balancer reboots.
+   */
   async cutServers(balancer: Machine): Promise<void> {
     await this.#drop(
       balancer,
@@ -261,12 +302,15 @@ export class AddressTier extends MachineTier {
     )
   }
 
-  /** Lets no packet pass between the balancers, until `heal`. Clients and servers still reach all of them. */
+  /**
+   * Blocks all packets between the load balancers until `heal` is called. Clients and servers can still
+   * reach every load balancer.
+   */
   async cutBalancers(): Promise<void> {
     await this.machines.network.separate(this.balancers.map(({ host }) => host))
   }
 
-  /** Ends all cuts. */
+  /** Undoes `cutVrrp`, `cutServers` and `cutBalancers`. */
   async heal(): Promise<void> {
     const { network } = this.machines
     await Promise.all([
@@ -287,12 +331,16 @@ export class AddressTier extends MachineTier {
     if (this.balancers.includes(machine)) this.#monitor(machine)
   }
 
-  /** The monitor is no process of the machine, so it also works during a freeze. */
+  /**
+   * Records in `moves` when a virtual IP appears on the machine. The monitor runs outside the machine's
+   * PID namespace, so it keeps working while the machine is frozen.
+   */
   #monitor({ name, host }: Machine): void {
     const command = [programPath('ip'), '-oneline', 'monitor', 'address', 'dev', 'data']
     const monitor = new TestProcess([...this.machines.network.enter(host), ...command])
     this.#monitors.set(host, monitor)
-    const held = new Set<string>() // the kernel also reports an address that is only renewed
+    // The kernel also reports an address when it is merely renewed, which isn't a move.
+    const held = new Set<string>()
     createInterface(monitor.child.stdout as Readable).on('line', line => {
       const ip = this.addresses.find(address => line.includes(` ${address}/`))
       if (ip === undefined) return

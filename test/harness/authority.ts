@@ -1,4 +1,7 @@
-/** A certificate authority for tests: Debian's `pebble`, with its DNS server, behind a proxy. */
+/**
+ * An ACME certificate authority for tests. It runs Debian's `pebble` behind a proxy, together with
+ * pebble's DNS server.
+ */
 import { once } from 'node:events'
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
@@ -14,27 +17,35 @@ const LETS_ENCRYPT = 'acme-v02.api.letsencrypt.org'
 const PORTS = { proxy: 14_443, pebble: 14_000, management: 15_000, dns: 53, records: 8055 }
 
 interface AuthorityOptions {
-  /** An address of the test's own process. Default: a loopback address of the tier. */
+  /**
+   * The IP address to listen on, which must be local to the test process. Default: one of the tier's
+   * loopback addresses.
+   */
   readonly ip?: string
-  /** The lifetime of certificates. Default: 90 days. */
+  /** The lifetime of certificates, in seconds. Default: 90 days. */
   readonly lifetimeS?: number
-  /** Checks no challenges. */
+  /** Accepts every challenge without validating it. */
   readonly trustsAll?: boolean
-  /** Always uses a valid authorization again, as Let's Encrypt does. */
+  /** Always reuses a valid authorization, as Let's Encrypt does. */
   readonly remembers?: boolean
 }
 
-/** The proxy counts orders, and lets a test disturb requests. */
+/** The proxy in front of `pebble` counts orders, and lets a test intercept or delay requests. */
 export class TestAuthority implements AsyncDisposable {
-  /** The section `acme` for agents. */
+  /** The `acme` section that makes an agent use this authority. */
   readonly settings: { readonly directory: string; readonly ca: string }
   /** The URL of the API that changes DNS records. */
   readonly recordsUrl: string
   /** The paths of all requests that `pebble` has accepted. */
   readonly paths: string[] = []
-  /** Can answer a request instead of `pebble`. @returns true if it does */
+  /**
+   * A hook that can respond to a request in place of `pebble`. It returns true if it handled the
+   * request.
+   */
   answer: ((request: IncomingMessage, response: ServerResponse) => boolean) | undefined
-  /** Is awaited when `pebble` has carried out a request, before the client gets the response. */
+  /**
+   * A hook that is awaited after `pebble` has accepted a request, before the client gets the response.
+   */
   beforeResponse: ((path: string) => Promise<void>) | undefined
   readonly #tier: Tier
   readonly #ip: string
@@ -47,14 +58,14 @@ export class TestAuthority implements AsyncDisposable {
     this.recordsUrl = `http://${this.#ip}:${PORTS.records}`
   }
 
-  /** Its processes end with the tier. */
+  /** Starts the authority. Its processes are stopped with the tier. */
   static async start(tier: Tier, options: AuthorityOptions = {}): Promise<TestAuthority> {
     const authority = new TestAuthority(tier, options.ip)
     await authority.#start(options)
     return authority
   }
 
-  /** The command that makes a mount namespace ask this authority's DNS server. */
+  /** The command that makes the processes in a mount namespace use this authority's DNS server. */
   get useDns(): [string, ...string[]] {
     return ['mount', '--bind', this.#path('resolv.conf'), '/etc/resolv.conf']
   }
@@ -63,20 +74,23 @@ export class TestAuthority implements AsyncDisposable {
     return this.paths.filter(path => path === '/order-plz').length
   }
 
-  /** Returns the CA certificate that has signed the ordered ones. */
+  /** Returns the root certificate of the certificates that this authority issues. */
   async root(): Promise<string> {
     const url = `https://${this.#ip}:${PORTS.management}/roots/0`
     const [response] = await once(get(url, { rejectUnauthorized: false }), 'response')
     return await text(response as IncomingMessage)
   }
 
-  /** Takes the name of Let's Encrypt in the tier's DNS. @returns the section `acme` with that name */
+  /**
+   * Makes the domain of Let's Encrypt resolve to this authority in the tier's DNS.
+   * @returns An `acme` section that uses that domain.
+   */
   async poseAsLetsEncrypt(): Promise<TestAuthority['settings']> {
     await this.point(LETS_ENCRYPT, [this.#ip])
     return { ...this.settings, directory: `https://${LETS_ENCRYPT}:${PORTS.proxy}/dir` }
   }
 
-  /** Gives a name the addresses of these hosts of the tier, or these addresses. */
+  /** Makes a domain resolve to the given hosts, each of which is a host number or an IP address. */
   async point(name: string, hosts: readonly (number | string)[]): Promise<void> {
     const addresses = hosts.map(host => (typeof host === 'string' ? host : this.#tier.ip(host)))
     const post = (path: string, body: object) =>
@@ -123,7 +137,7 @@ export class TestAuthority implements AsyncDisposable {
       certificate,
     )
     writeFileSync(this.#path('resolv.conf'), `nameserver ${this.#ip}\n`)
-    await tier.exec(...this.useDns) // only in the tier's namespace
+    await tier.exec(...this.useDns) // This only affects the tier's mount namespace.
     const pebble = {
       listenAddress: at(PORTS.pebble),
       managementListenAddress: at(PORTS.management),
@@ -146,7 +160,7 @@ export class TestAuthority implements AsyncDisposable {
       '-defaultIPv4=',
       '-defaultIPv6=',
     ])
-    // As by default, pebble refuses 5 % of all nonces, and forgets half of all authorizations.
+    // By default, pebble rejects 5% of valid nonces and reuses only half of the valid authorizations.
     const env = {
       PEBBLE_VA_NOSLEEP: '1',
       PEBBLE_VA_ALWAYS_VALID: trustsAll ? '1' : '0',
@@ -164,7 +178,8 @@ export class TestAuthority implements AsyncDisposable {
       () => Promise.all([this.root(), fetch(this.recordsUrl)]),
       () => true,
     )
-    appendFileSync(certificate, await this.root()) // balancers copy only what a known root has signed
+    // Load balancers only copy certificates from each other if a trusted root signed them.
+    appendFileSync(certificate, await this.root())
   }
 
   #forward(incoming: IncomingMessage, response: ServerResponse): void {
@@ -175,7 +190,7 @@ export class TestAuthority implements AsyncDisposable {
       port: PORTS.pebble,
       method,
       path,
-      headers: { ...headers, connection: 'keep-alive' }, // saves a handshake for each request
+      headers: { ...headers, connection: 'keep-alive' }, // Avoids a TLS handshake for each request.
       rejectUnauthorized: false,
       servername: '',
     }

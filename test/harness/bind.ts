@@ -1,4 +1,4 @@
-/** Debian's BIND with the zone example.org, which a key may update. */
+/** Runs Debian's BIND with the zone example.org, which accepts dynamic updates signed with a key. */
 import { type ChildProcess, spawn } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { Resolver } from 'node:dns/promises'
@@ -10,7 +10,7 @@ import { programPath } from './programs.ts'
 import { eventually } from './wait.ts'
 
 export class Bind implements AsyncDisposable {
-  /** The key, as `nsupdate` takes it. */
+  /** The TSIG key, in the format that `nsupdate` expects. */
   readonly key: string
   readonly resolver = new Resolver({ timeout: 1_000 })
   readonly #folder = mkdtempSync(join(tmpdir(), 'muster-bind-'))

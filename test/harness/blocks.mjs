@@ -1,10 +1,13 @@
-/** The content of long transfers. Client and server can both compute it. It is JavaScript because transfer-app.mjs runs without a build. */
+/**
+ * Generates the content of long transfers, so that the client and the server can both compute it. This
+ * file is JavaScript because transfer-app.mjs runs without a build step.
+ */
 
 export const BLOCK_BYTES = 8192
 /** The pause between two blocks. */
 export const BLOCK_MS = 100
 
-/** Differs for each transfer and each place in it. */
+/** Returns a block whose content is unique to the transfer and to the block's position in it. */
 export function blockOf(id, index) {
   return Buffer.alloc(BLOCK_BYTES, `${id} ${index}\n`)
 }
@@ -13,7 +16,10 @@ export function contentOf(id, blocks) {
   return Buffer.concat(Array.from({ length: blocks }, (_, index) => blockOf(id, index)))
 }
 
-/** Calls `send` for one block after the other, and `end` after the last. @returns a function that stops it */
+/**
+ * Calls `send` with one block every `BLOCK_MS`, and `end` after the last block.
+ * @returns A function that stops sending.
+ */
 export function sendSlowly(id, blocks, send, end = () => {}) {
   let index = 0
   const timer = setInterval(() => {

@@ -1,4 +1,4 @@
-/** Debian's Chromium, for tests and pictures of the dashboard. */
+/** Runs Debian's Chromium, for dashboard tests and screenshots. */
 import axe from 'axe-core'
 import { type Browser, type BrowserContextOptions, chromium, type Page } from 'playwright-core'
 import { programPath } from './programs.ts'
@@ -9,7 +9,10 @@ export type { Browser, Page }
 export const WIDE = { viewport: { width: 1440, height: 900 } }
 export const PHONE = { viewport: { width: 375, height: 740 }, hasTouch: true }
 
-/** Starts Chromium. That takes seconds, so one browser serves all tests of a file. `close()` ends it. */
+/**
+ * Starts Chromium. Because that takes seconds, all tests in a file should share one browser. Call
+ * `close()` to stop it.
+ */
 export function startBrowser(): Promise<Browser> {
   return chromium.launch({
     executablePath: programPath('chromium'),
@@ -19,8 +22,8 @@ export function startBrowser(): Promise<Browser> {
 }
 
 /**
- * Opens a link in a window with a storage of its own, and waits for the summary.
- * @returns the page. `await using` closes it.
+ * Opens a link in a new window with its own cookies and storage, and waits for the dashboard's summary.
+ * @returns The page, which you can close with `await using`.
  */
 export async function openPage(
   browser: Browser,
@@ -38,7 +41,10 @@ export async function summaryOn(page: Page): Promise<string> {
   return ((await page.locator('h1').textContent()) ?? '').trim()
 }
 
-/** Checks the page with all usual rules of axe-core. @returns one line for each finding */
+/**
+ * Checks the page's accessibility with axe-core's default rules.
+ * @returns One line for each violation.
+ */
 export async function axeFindings(page: Page): Promise<string[]> {
   if (!(await page.evaluate('"axe" in window'))) await page.evaluate(axe.source)
   const violations = await page.evaluate<axe.Result[]>(

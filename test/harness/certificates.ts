@@ -1,8 +1,8 @@
-/** Files for a registry that speaks TLS and asks for a client certificate. */
+/** Creates TLS certificates for a service registry that requires a client certificate. */
 import { join } from 'node:path'
 import type { Tier } from './tier.ts'
 
-/** The keys are those of the section `providers`. */
+/** The property names match the settings in the `providers` section. */
 export interface CertificateFiles {
   readonly ca_file: string
   readonly cert_file: string
@@ -10,8 +10,8 @@ export interface CertificateFiles {
 }
 
 /**
- * Makes an authority, and one certificate of it that both a server and a client can use.
- * @param subject such as `/CN=muster`
+ * Creates a certificate authority, and issues one certificate that both a server and a client can use.
+ * @param subject The certificate's subject, such as `/CN=muster`.
  */
 export async function makeCertificate(
   tier: Tier,

@@ -1,6 +1,6 @@
 /**
- * The parts of the template that a test can choose. A part can have several lines. The last
- * needs no line break.
+ * The parts of the template that a test can customize. A part can span several lines, and doesn't need
+ * a trailing newline.
  */
 export interface ClassicTemplate {
   /** The arguments of `bind`, such as `127.0.0.1:8080` or `:443 ssl crt /etc/site.pem`. */
@@ -17,8 +17,8 @@ export interface ClassicTemplate {
 }
 
 /**
- * A template as HAProxy users write it: servers by name, without slots. The frontend is `www`,
- * the pool `web`.
+ * Returns a template in the style that HAProxy users write by hand, which lists servers by name instead
+ * of using slots. The frontend is called `www`, and sends requests to the pool `web`.
  */
 export function classicTemplate(o: ClassicTemplate): string {
   const { bind, defaults = '', frontend = '', backend = '' } = o

@@ -1,18 +1,24 @@
-/** Programs that Debian does not have. Only the slow suite and the benchmark use them. */
+/** Locates programs that Debian doesn't package. Only the slow suite and the benchmarks use them. */
 import { execFileSync } from 'node:child_process'
 import { existsSync } from 'node:fs'
 import { join, resolve } from 'node:path'
 
 const CACHE = resolve(import.meta.dirname, '../../node_modules/.cache/conda')
 
-/** The path of a file that scripts/conda-parts.sh has brought. @throws how to get it */
+/**
+ * Returns the path of a file that scripts/conda-parts.sh installed.
+ * @throws If the file is missing, with instructions for installing it.
+ */
 export function condaPath(path: string): string {
   const cached = join(CACHE, path)
   if (!existsSync(cached)) throw new Error(`${cached} is missing: run sh scripts/conda-parts.sh`)
   return cached
 }
 
-/** The path of a program that scripts/conda-parts.sh has brought, or else of one in PATH. @throws how to get it */
+/**
+ * Returns the path of a program that scripts/conda-parts.sh installed, falling back to PATH.
+ * @throws If the program is missing, with instructions for installing it.
+ */
 export function condaProgram(name: string): string {
   const cached = join(CACHE, 'bin', name)
   if (existsSync(cached)) return cached

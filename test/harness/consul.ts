@@ -7,17 +7,17 @@ import type { Tier } from './tier.ts'
 import { eventually } from './wait.ts'
 
 const PORT = 8500
-/** Has all rights, if the agent has ACLs. */
+/** The token that has all permissions when ACLs are enabled. */
 const ROOT_TOKEN = 'root-token'
 
 interface ConsulOptions {
-  /** Default: 100. */
+  /** The host number. Default: 100. */
   readonly host?: number
-  /** Denies everything to those without a token. */
+  /** Enables ACLs, and denies all requests that have no token. */
   readonly hasAcls?: boolean
-  /** Makes it a client of this server. Default: it is the only server. */
+  /** Runs the agent as a client of this server. By default, the agent is the cluster's only server. */
   readonly server?: Consul
-  /** More of Consul's configuration. */
+  /** Extra Consul configuration. */
   readonly config?: { readonly ports?: object; readonly [key: string]: unknown }
 }
 
@@ -41,14 +41,14 @@ export class Consul {
     this.name = `consul-${this.#host}`
   }
 
-  /** Resolves when the agent's node is in the catalog. It ends with the tier. */
+  /** Resolves once the agent's node is in the catalog. The agent is stopped with the tier. */
   static async start(tier: Tier, options: ConsulOptions = {}): Promise<Consul> {
     const consul = new Consul(tier, options)
     await consul.startEmpty()
     return consul
   }
 
-  /** Starts the agent without data, also after `kill`. */
+  /** Starts the agent with an empty data directory. You can call this again after `kill`. */
   async startEmpty(): Promise<void> {
     const { hasAcls = false, server, config = {} } = this.#options
     const directory = mkdtempSync(join(this.#tier.directory, 'consul-'))
@@ -85,7 +85,11 @@ export class Consul {
     await this.#process?.exited
   }
 
-  /** Calls the API with all rights. @param path follows `/v1/`. @throws if the status is not 200 */
+  /**
+   * Calls the HTTP API with the root token.
+   * @param path The part of the path after `/v1/`.
+   * @throws If the status is not 2xx.
+   */
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
     const response = await fetch(`http://${this.address}/v1/${path}`, {
       method,
@@ -97,13 +101,18 @@ export class Consul {
     return (text === '' ? undefined : JSON.parse(text)) as T
   }
 
-  /** Runs Consul's own command with all rights, such as `catalog services`. @returns its output */
+  /**
+   * Runs a `consul` command, such as `catalog services`, with the root token and returns its output.
+   */
   cli(...args: string[]): Promise<string> {
     const env = [`CONSUL_HTTP_ADDR=${this.address}`, `CONSUL_HTTP_TOKEN=${ROOT_TOKEN}`]
     return this.#tier.exec('env', ...env, condaProgram('consul'), ...args)
   }
 
-  /** Makes a token. @param rules such as `service "web" { policy = "read" }` */
+  /**
+   * Creates an ACL token.
+   * @param rules The token's policy, such as `service "web" { policy = "read" }`.
+   */
   async token(rules: string): Promise<string> {
     const Name = `policy-${crypto.randomUUID()}`
     await this.api('PUT', 'acl/policy', { Name, Rules: rules })

@@ -1,6 +1,7 @@
 /**
- * Hosts with a real sshd and a running agent, and a laptop with a repository, for `muster deploy`. The hosts
- * have no systemd, so they are set up by hand. Needs root.
+ * A test tier for `muster deploy`. Each host runs a real sshd and an agent, and a directory called
+ * `laptop` stands in for the user's machine and holds the repositories. Because the hosts have no
+ * systemd, they count as set up by hand. Requires root.
  */
 import { execFileSync } from 'node:child_process'
 import {
@@ -20,11 +21,14 @@ import { TestProcess } from './test-process.ts'
 import { linesOf, type MusterConfig, Tier, type TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
 
-/** All hosts have the same path for their state, or each would need a build of its own. */
+/** All hosts use the same state directory path, because otherwise each would need its own build. */
 const STATE_DIR = '/run/state'
-/** The hosts have the test's folder here, because an application cannot see their /tmp. */
+/** The hosts mount the test's directory here, because an application can't see the host's /tmp. */
 const SHARED = '/run/test'
-/** Each host has its own users and runtimes, and keeps them over a boot. */
+/**
+ * Gives each host its own /etc and /opt, so that it has its own users and runtimes and keeps them
+ * across reboots.
+ */
 const MOUNTS = `for name in etc opt; do
   mkdir -p "$0/$name" "$0/$name-work"
   mount -t overlay -o "lowerdir=/$name,upperdir=$0/$name,workdir=$0/$name-work" overlay /$name
@@ -33,13 +37,13 @@ mount -t tmpfs tmpfs /run && mount -t tmpfs tmpfs /var/log && mkdir /run/sshd
 mkdir -p "$1" ${STATE_DIR} && mount --bind "$1" ${STATE_DIR}
 mkdir ${SHARED} && mount --bind "$0/.." ${SHARED}`
 
-/** A command on the laptop that has ended. */
+/** The result of a command that ran on the user's machine. */
 export interface Ended {
   readonly status: number | null
   readonly output: string
 }
 
-/** Host 1 is the balancer. Host N has the name `host-N`. */
+/** Host N is named `host-N`, and host 1 is the load balancer. */
 export class DeployTier implements AsyncDisposable {
   readonly tier: Tier
   readonly machines: Machines
@@ -53,7 +57,7 @@ export class DeployTier implements AsyncDisposable {
     this.tier = tier
   }
 
-  /** @param balancerConfig more sections of the balancer's own file */
+  /** @param balancerConfig Extra sections for the configuration of the load balancer's agent. */
   static async open(hosts: readonly number[], balancerConfig: MusterConfig = {}): Promise<DeployTier> {
     const machines = await Machines.open(hosts, 'lan')
     const fleet = new DeployTier(machines, await Tier.open(machines), balancerConfig)
@@ -67,12 +71,12 @@ export class DeployTier implements AsyncDisposable {
     return fleet
   }
 
-  /** The variables that the sample application needs. */
+  /** The environment variables that the sample application needs. */
   get env(): Record<string, string> {
     return { LEDGER: `${SHARED}/shop.ledger`, MIGRATIONS: `${SHARED}/migrations` }
   }
 
-  /** Returns the path at which an application finds a file in the test's folder. */
+  /** Translates a path in the test's directory into the path that applications on the hosts see. */
   onHosts(path: string): string {
     return path.replace(this.tier.directory, SHARED)
   }
@@ -92,12 +96,12 @@ export class DeployTier implements AsyncDisposable {
     return `root@${this.tier.ip(host)}`
   }
 
-  /** Returns the folder of an application's repository. */
+  /** Returns the directory of an application's repository. */
   folderOf(application: string): string {
     return this.#path('laptop', application)
   }
 
-  /** Commits a sample application, with this version. */
+  /** Commits a sample program and a `version` file to the application's repository. */
   commit(application: string, version: string, program = SHOP_APP): void {
     const cwd = this.folderOf(application)
     mkdirSync(cwd, { recursive: true })
@@ -134,7 +138,7 @@ export class DeployTier implements AsyncDisposable {
     )
   }
 
-  /** Returns the command that runs `muster` on the laptop, in an application's folder. */
+  /** Returns the command that runs `muster` on the user's machine, in an application's directory. */
   commandOf(application: string, args: readonly string[], env: Record<string, string> = {}): string[] {
     const own = {
       PATH: `${this.#path('laptop/bin')}:${process.env['PATH']}`,
@@ -144,14 +148,14 @@ export class DeployTier implements AsyncDisposable {
     return ['env', '-C', this.folderOf(application), ...pairs, process.execPath, MUSTER, ...args]
   }
 
-  /** Starts `muster` on the laptop, in an application's folder. */
+  /** Starts `muster` on the user's machine, in an application's directory. */
   start(application: string, args: readonly string[], env: Record<string, string> = {}): TestProcess {
     const started = new TestProcess(this.commandOf(application, args, env))
     this.#commands.push(started)
     return started
   }
 
-  /** Runs `muster` on the laptop to its end. */
+  /** Runs `muster` on the user's machine, and waits for it to exit. */
   async muster(
     application: string,
     args: readonly string[],
@@ -161,16 +165,20 @@ export class DeployTier implements AsyncDisposable {
     return { status: await started.exited, output: started.output }
   }
 
-  /** Starts a host's agent again, after it has ended. */
+  /** Restarts a host's agent after it has exited. */
   startAgent(host: number): TierAgent {
     this.#agents.set(host, this.tier.startAgain(`host-${host}`, host))
     return this.agent(host)
   }
 
-  /** Gives a host power again, and waits for its agent. @param isAlone true if it has no other host to join */
+  /**
+   * Powers a host back on, and waits for its agent.
+   * @param isAlone True if there is no other host for the agent to join.
+   */
   async boot(host: number, isAlone = false): Promise<void> {
     await this.machines.boot(host)
-    execFileSync('rm', ['-rf', join(this.agent(host).directory, 'r')]) // a real host has it in /run
+    // On a real host, the run directory is in /run, so it doesn't survive a reboot.
+    execFileSync('rm', ['-rf', join(this.agent(host).directory, 'r')])
     await this.#start(host, isAlone)
   }
 
@@ -199,7 +207,8 @@ export class DeployTier implements AsyncDisposable {
     writeFileSync(this.#path('known_hosts'), `* ${readFileSync(`${key}.pub`, 'utf8')}`)
     const config = `IdentityFile ${key}\nUserKnownHostsFile ${this.#path('known_hosts')}\nStrictHostKeyChecking yes\n`
     writeFileSync(this.#path('ssh_config'), config)
-    // `ssh` looks for its settings in the real home folder, whatever HOME says.
+    // `ssh` ignores HOME and reads its configuration from the real home directory, so wrap it to pass
+    // `-F`.
     const ssh = `#!/bin/sh\nexec ${programPath('ssh')} -F ${this.#path('ssh_config')} "$@"\n`
     writeFileSync(this.#path('laptop/bin/ssh'), ssh, { mode: 0o755 })
   }
@@ -222,7 +231,7 @@ export class DeployTier implements AsyncDisposable {
       `AuthorizedKeysFile ${this.#path('key.pub')}`,
       'StrictModes no',
       'PidFile none',
-      // The shell must not run the start files of this machine's root.
+      // Set HOME so that the shell doesn't run the startup files of this machine's root user.
       `SetEnv HOME=${agent.directory} PATH=${path} MUSTER_API_SOCKET=${agent.socket}`,
     ]
     const options = settings.flatMap(setting => ['-o', setting])

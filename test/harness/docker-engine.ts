@@ -9,11 +9,14 @@ import { eventually } from './wait.ts'
 export const IMAGE = 'muster-test'
 
 const COMMAND_MS_MAX = 10_000
-/** Gives dockerd empty directories of its own, which end with its process. */
+/** Mounts private, empty tmpfs directories for dockerd, which disappear with its mount namespace. */
 const HIDDEN =
   'for d in /etc/docker /opt/containerd /run/docker; do mkdir -p $d; mount -t tmpfs tmpfs $d; done'
 
-/** The command of an engine that keeps all its files in `directory`, and listens on `directory/socket`. */
+/**
+ * Returns the command for a Docker daemon that keeps all its files in `directory`, and listens on
+ * `directory/socket`.
+ */
 export function dockerdCommand(directory: string, ...flags: string[]): string[] {
   const paths = ['data-root', 'exec-root', 'pidfile'].map(name => `--${name}=${directory}/${name}`)
   const dockerd = ['dockerd', ...paths, `--host=unix://${directory}/socket`, ...flags]
@@ -21,14 +24,17 @@ export function dockerdCommand(directory: string, ...flags: string[]): string[] 
 }
 
 /**
- * A Docker engine for tests, with one small image. Only one can run in a network namespace. Needs root, and the command
- * that `alone.sh` runs.
+ * A Docker daemon for tests, with one small image. Only one daemon can run in a network namespace.
+ * Requires root, and must run under `scripts/alone.sh`.
  */
 export class TestEngine implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'docker-'))
   readonly socket = join(this.directory, 'socket')
   #pid = 0
-  /** The open mount namespace of the first `dockerd`. Without it, the next one gives the addresses of running containers away. */
+  /**
+   * A file descriptor that keeps the first `dockerd`'s mount namespace alive. A `dockerd` that
+   * restarted in a new namespace would reassign the IP addresses of running containers.
+   */
   #mounts: number | undefined
   #exited: Promise<unknown> = Promise.resolve()
 
@@ -44,9 +50,9 @@ export class TestEngine implements AsyncDisposable {
     return engine
   }
 
-  /** Starts `dockerd`, also again after `kill`. */
+  /** Starts `dockerd`. You can call this again after `kill`. */
   async start(): Promise<void> {
-    await this.#exited // Docker 28 does not start while the killed one is a zombie
+    await this.#exited // Docker 28 won't start while the killed daemon is still a zombie.
     const first = dockerdCommand(this.directory, '--live-restore')
     const again = [
       'nsenter',
@@ -77,7 +83,7 @@ export class TestEngine implements AsyncDisposable {
     this.#mounts ??= openSync(`/proc/${this.#pid}/ns/mnt`, 'r')
   }
 
-  /** Runs the command `docker` by a shell. @returns its output */
+  /** Runs a `docker` command through a shell, and returns its output. */
   docker(command: string): string {
     const env = { ...process.env, DOCKER_HOST: `unix://${this.socket}` }
     return execFileSync('sh', ['-c', `docker ${command}`], {

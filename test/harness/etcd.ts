@@ -8,11 +8,14 @@ import type { Tier } from './tier.ts'
 import { until } from './wait.ts'
 
 interface EtcdOptions {
-  /** Default: 1. */
+  /** The host number. Default: 1. */
   readonly host?: number
-  /** The hosts of all members. Start them together, because each waits for a leader. */
+  /**
+   * The host numbers of all etcd members. Start the members concurrently, because each one waits until
+   * a leader is elected.
+   */
   readonly members?: readonly number[]
-  /** It then speaks only TLS, and asks for a client certificate. */
+  /** Makes etcd accept only TLS connections from clients, and require a client certificate. */
   readonly tls?: CertificateFiles
   readonly flags?: readonly string[]
 }
@@ -36,7 +39,7 @@ export class Etcd {
     this.url = `${options.tls === undefined ? 'http' : 'https'}://${this.address}`
   }
 
-  /** Resolves when it serves clients. It ends with the tier. */
+  /** Resolves once etcd is serving clients. It is stopped with the tier. */
   static async start(tier: Tier, options: EtcdOptions = {}): Promise<Etcd> {
     const etcd = new Etcd(tier, options)
     await etcd.startAgain()
@@ -64,7 +67,8 @@ export class Etcd {
 
   async kill(): Promise<void> {
     await this.signal('KILL')
-    if (this.#process?.child.kill('SIGCONT')) await this.#process.exited // nsenter stops with its child
+    // nsenter stops itself when its child is stopped, so it has to be resumed before it can exit.
+    if (this.#process?.child.kill('SIGCONT')) await this.#process.exited
   }
 
   async startEmpty(): Promise<void> {
@@ -84,7 +88,8 @@ export class Etcd {
       `--listen-peer-urls=${peer(this.#host)}`,
       `--initial-advertise-peer-urls=${peer(this.#host)}`,
       `--initial-cluster=${members.map(host => `etcd-${host}=${peer(host)}`).join()}`,
-      // A single member elects itself. Several would lose their leader on a busy machine.
+      // Short timeouts let a single member elect itself quickly. With several members, they would cause
+      // the cluster to lose its leader on a busy machine.
       ...(members.length === 1 ? ['--heartbeat-interval=10', '--election-timeout=100'] : []),
       ...(tls ? [`--cert-file=${tls.cert_file}`, `--key-file=${tls.key_file}`] : []),
       ...(tls ? [`--trusted-ca-file=${tls.ca_file}`, '--client-cert-auth'] : []),

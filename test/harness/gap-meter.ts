@@ -1,25 +1,30 @@
-/** Measures how long a site takes no new connections. */
+/** Measures how long a site fails to serve new connections. */
 import { connect } from 'node:net'
 import { sumOf, systemClock } from '../../src/base/tools/index.ts'
 
-/** A request that needs longer belongs to the gap. Linux repeats a lost SYN only after a second. */
+/**
+ * A request that takes longer than this counts as part of the gap. Linux waits a whole second before it
+ * retransmits a lost SYN.
+ */
 const RESPONSE_MS_MAX = 200
 
-/** One request. It stands for the time since the request before it. */
+/** One request. Its result applies to the whole interval since the previous request. */
 interface Sample {
   readonly atMs: number
   readonly spanMs: number
   isGood?: boolean
 }
 
-/** Opens new connections at a fixed rate, whether earlier ones are answered or not. */
+/** Opens new connections at a fixed rate, whether or not earlier ones got a response. */
 export class GapMeter implements Disposable {
   readonly #url: URL
   readonly #timer: NodeJS.Timeout
   #samples: Sample[] = []
   #lastAtMs = systemClock.nowMs()
 
-  /** @param everyMs the pause between two connections, and so the precision */
+  /**
+   * @param everyMs The interval between connections, which is also the precision of the measurement.
+   */
   constructor(site: string, everyMs: number) {
     this.#url = new URL(site)
     this.#timer = setInterval(() => this.#ask(), everyMs)
@@ -30,7 +35,9 @@ export class GapMeter implements Disposable {
     this.#samples = []
   }
 
-  /** The time since `reset` in which requests have failed or were late, ms. */
+  /**
+   * Returns the total time since `reset` during which requests failed or were late, in milliseconds.
+   */
   gapMs(): number {
     return sumOf(
       this.#samples.filter(sample => sample.isGood === false),
@@ -38,7 +45,10 @@ export class GapMeter implements Disposable {
     )
   }
 
-  /** Tells whether a request that was sent after `sinceMs` has been answered, and no later one has failed. */
+  /**
+   * Returns true if the latest request with a result succeeded, and was sent more than
+   * `RESPONSE_MS_MAX` after `sinceMs`.
+   */
   isAnswering(sinceMs: number): boolean {
     const last = this.#samples.findLast(sample => sample.isGood !== undefined)
     return last?.isGood === true && last.atMs - RESPONSE_MS_MAX > sinceMs
@@ -54,7 +64,7 @@ export class GapMeter implements Disposable {
     this.#lastAtMs = atMs
     this.#samples.push(sample)
     const socket = connect(Number(this.#url.port), this.#url.hostname)
-    // A response that waits for this process is read before the immediate.
+    // `setImmediate` lets the event loop first read a response that has already arrived.
     const timer = setTimeout(() => setImmediate(() => socket.destroy()), RESPONSE_MS_MAX)
     socket.write('GET / HTTP/1.1\r\nhost: site\r\nconnection: close\r\n\r\n')
     socket.on(

@@ -1,4 +1,6 @@
-/** A Docker engine for each machine of a tier, with the sample application as a container. */
+/**
+ * Runs a Docker daemon on each machine of a tier, so that the sample application can run in containers.
+ */
 import { execFile, execFileSync } from 'node:child_process'
 import {
   constants,
@@ -26,14 +28,20 @@ const EMPTY_TAR = Buffer.alloc(1024)
 const CGROUPS = '/sys/fs/cgroup'
 
 /**
- * The image is empty, so no registry is needed. A container sees Node and the application in
- * folders of this machine. Needs root.
+ * The containers use an empty image, so no registry is needed. They get Node and the application
+ * through bind mounts from this machine. Requires root.
  */
 export class HostEngines implements Disposable {
   readonly #tier: Tier
-  /** The parents of the containers' cgroups, one for each host. An engine that loses power does not remove them. */
+  /**
+   * The parent cgroup of each host's containers. These need cleaning up, because Docker doesn't remove
+   * them when its host loses power.
+   */
   readonly #cgroups = new Set<string>()
-  /** A named pipe. A service with `scale` has only read-only volumes, but it can write into a pipe there. */
+  /**
+   * The ledger is a named pipe, because a service with `scale` can only have read-only volumes, and a
+   * pipe is writable even on a read-only mount.
+   */
   readonly #ledger: { readonly path: string; readonly file: number; readonly reader: Socket }
   readonly #ends = new Map<number, Promise<unknown>>()
   #executed = ''
@@ -54,14 +62,16 @@ export class HostEngines implements Disposable {
     return join(this.#directoryOf(host), 'socket')
   }
 
-  /** The files and folders of this machine that a container needs for `tier.webapp`. */
+  /** The files and directories on this machine that a container needs in order to run `tier.webapp`. */
   get paths(): string[] {
     const { node } = this.#tier
     const paths = ['/usr', '/lib', '/lib64', node, ROOT, this.#ledger.path]
     return [...new Set(paths)].filter(existsSync)
   }
 
-  /** Turns the settings of a process that runs `tier.webapp` into those of a container. */
+  /**
+   * Converts the settings of a service that runs `tier.webapp` as a process into those of a container.
+   */
   containerOf(service: { readonly env: object }): object {
     return {
       ...service,
@@ -72,7 +82,10 @@ export class HostEngines implements Disposable {
     }
   }
 
-  /** Starts the engine of a host that has just booted. Resolves when it has the image. @param flags for `dockerd` */
+  /**
+   * Starts Docker on a host that has just booted, and resolves once the image is available.
+   * @param flags Extra flags for `dockerd`.
+   */
   async start(
     host: number,
     flags: readonly string[] = [],
@@ -82,7 +95,8 @@ export class HostEngines implements Disposable {
     const isNew = !existsSync(directory)
     mkdirSync(directory, { recursive: true })
     for (const name of ['exec-root', 'pidfile', 'socket'])
-      rmSync(join(directory, name), { recursive: true, force: true }) // a real host has them in /run
+      // On a real host, these are in /run, so they don't survive a reboot.
+      rmSync(join(directory, name), { recursive: true, force: true })
     const cgroup = `${basename(this.#tier.directory)}-${host}`
     this.#cgroups.add(cgroup)
     const cgroups = [`--cgroup-parent=/${cgroup}`, '--exec-opt=native.cgroupdriver=cgroupfs']
@@ -99,37 +113,38 @@ export class HostEngines implements Disposable {
     if (isNew) await this.docker(host, 'import', this.#imagePath, EMPTY_IMAGE)
   }
 
-  /** Kills a host's `dockerd`. Its containers go on. */
+  /** Kills a host's `dockerd`. Its containers keep running. */
   async kill(host: number): Promise<void> {
     await this.#tier.signal(`docker-${host}`, 'KILL', host)
     await this.#ends.get(host)
   }
 
-  /** Runs the command `docker` for a host's engine. @returns its output */
+  /** Runs a `docker` command against a host's daemon, and returns its output. */
   async docker(host: number, ...args: string[]): Promise<string> {
     return (await run(programPath('docker'), [`--host=unix://${this.socketOf(host)}`, ...args])).stdout
   }
 
-  /** The number of containers that a host's engine runs. */
+  /** Returns the number of containers that are running on a host. */
   async containers(host: number): Promise<number> {
     return (await this.docker(host, 'ps', '--quiet')).split('\n').filter(Boolean).length
   }
 
-  /** The ids of all POSTs that containers have executed. */
+  /** Returns the IDs of all POST requests that the containers have executed. */
   executed(): string[] {
     const rest = Buffer.alloc(2 ** 16)
     try {
       this.#executed += rest.toString('utf8', 0, readSync(this.#ledger.file, rest))
     } catch {
-      // the pipe is empty
+      // The pipe is empty.
     }
     return this.#executed.split('\n').filter(Boolean)
   }
 
-  /** Call this when the machines have ended. */
+  /** Call this only after the machines have been stopped. */
   [Symbol.dispose](): void {
     this.#ledger.reader.destroy()
-    const hierarchies = ['', ...readdirSync(CGROUPS)] // version 2 has one, version 1 has many
+    // cgroup v2 has a single hierarchy at the root, while cgroup v1 has one in each subdirectory.
+    const hierarchies = ['', ...readdirSync(CGROUPS)]
     for (const hierarchy of hierarchies)
       for (const cgroup of this.#cgroups) removeCgroup(join(CGROUPS, hierarchy, cgroup))
   }

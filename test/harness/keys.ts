@@ -1,4 +1,4 @@
-/** Requests to the addresses of an agent that need a key. */
+/** Sends requests to the HTTP endpoints of an agent that require a key. */
 import { once } from 'node:events'
 import { type IncomingMessage, request } from 'node:http'
 import { text } from 'node:stream/consumers'
@@ -12,7 +12,7 @@ interface Sending {
   readonly headers?: Readonly<Record<string, string>>
 }
 
-/** Sends a request, and returns when the headers of its response are there. */
+/** Sends a request, and resolves as soon as the response headers arrive. */
 export async function open(
   url: string,
   { method, key, headers }: Sending = {},
@@ -28,7 +28,10 @@ export async function send(url: string, sending: Sending = {}): Promise<SiteResp
   return { status: response.statusCode, headers: response.headers, body: await text(response) }
 }
 
-/** Gets a key as the page does. @param origin such as `http://127.0.0.1:737` */
+/**
+ * Obtains a key in the same way as the dashboard does.
+ * @param origin The agent's origin, such as `http://127.0.0.1:737`.
+ */
 export async function keyFor(
   agent: TierAgent,
   origin: string,

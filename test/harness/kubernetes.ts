@@ -1,6 +1,7 @@
 /**
- * The real API server and controllers of Kubernetes, with etcd, on host 1 of a tier. There is no kubelet: a test starts
- * the pods' programs, and reports their state. EndpointSlices refuse loopback addresses, so pods need others.
+ * Runs the real Kubernetes API server, controllers and etcd on host 1 of a tier. There is no kubelet,
+ * so a test has to start the pods' programs and report their status itself. Pods can't use loopback
+ * addresses, because EndpointSlices reject them.
  */
 import { generateKeyPairSync } from 'node:crypto'
 import { once } from 'node:events'
@@ -23,7 +24,10 @@ export const SERVICES = `/api/v1/namespaces/${NAMESPACE}/services`
 export const SLICES = `/apis/discovery.k8s.io/v1/namespaces/${NAMESPACE}/endpointslices`
 export const DEPLOYMENTS = `/apis/apps/v1/namespaces/${NAMESPACE}/deployments`
 
-/** The token `muster` outlives a loss of data. It and the client certificate have only the rights that a test gives. */
+/**
+ * The service account behind the `muster` token and the client certificate. It has only the permissions
+ * that a test grants. The token is static, so it stays valid when etcd loses its data.
+ */
 const ACCOUNT = `system:serviceaccount:${NAMESPACE}:muster`
 const TOKENS = `admin,admin,1,system:masters\nmuster,${ACCOUNT},2\n`
 const NODE = 'node-1'
@@ -35,7 +39,7 @@ export interface Pod {
 
 export class Kubernetes {
   readonly url: string
-  /** The authority, and a client certificate of the service account `muster`. */
+  /** The CA certificate, and a client certificate for the service account `muster`. */
   readonly files: CertificateFiles
   readonly #tier: Tier
   readonly #etcd: Etcd
@@ -50,7 +54,9 @@ export class Kubernetes {
     this.#hasControllers = hasControllers
   }
 
-  /** It ends with the tier. This process must reach host 1. */
+  /**
+   * Starts the cluster, which is stopped with the tier. The test process must be able to reach host 1.
+   */
   static async start(tier: Tier, { hasControllers = true } = {}): Promise<Kubernetes> {
     const files = await makeCertificate(tier, [tier.ip(1)], `/CN=${ACCOUNT}`)
     const cluster = new Kubernetes(tier, await Etcd.start(tier), files, hasControllers)
@@ -89,7 +95,7 @@ export class Kubernetes {
     return (content.startsWith('{') ? JSON.parse(content) : content) as T
   }
 
-  /** Gives YAML to `kubectl apply`. */
+  /** Applies a manifest with `kubectl apply`. */
   async apply(yaml: string): Promise<void> {
     const flags = [`--kubeconfig=${this.kubeconfig('admin')}`, '--cache-dir=', '--validate=false']
     await this.#tier.exec(
@@ -101,7 +107,7 @@ export class Kubernetes {
     )
   }
 
-  /** Returns a pod, or the template of one, that is on the node already. */
+  /** Returns a pod, or a pod template, that is already assigned to the node. */
   podOf(labels: object, container: object = {}) {
     const containers = [{ name: 'app', image: 'app:1', ...container }]
     return { metadata: { labels }, spec: { nodeName: NODE, containers } }
@@ -111,19 +117,19 @@ export class Kubernetes {
     return (await this.ask<{ items: Pod[] }>('GET', PODS)).items
   }
 
-  /** Reports that a pod runs, as its kubelet would. */
+  /** Reports that a pod is running, as its kubelet would. */
   async report(pod: string, ips: readonly string[], isReady = true): Promise<void> {
     const conditions = [{ type: 'Ready', status: isReady ? 'True' : 'False' }]
     const status = { phase: 'Running', podIP: ips[0], podIPs: ips.map(ip => ({ ip })), conditions }
     await this.ask('PATCH', `${PODS}/${pod}/status`, { status })
   }
 
-  /** Removes a pod at once, as its kubelet does when its containers have ended. */
+  /** Deletes a pod immediately, as its kubelet does once the pod's containers have exited. */
   async remove(pod: string): Promise<void> {
     await this.ask('DELETE', `${PODS}/${pod}?gracePeriodSeconds=0`)
   }
 
-  /** Kills the API server and the controllers. etcd goes on. */
+  /** Kills the API server and the controllers. etcd keeps running. */
   async killServers(): Promise<void> {
     for (const [name, { exited }] of this.#running) {
       await this.#tier.signal(name, 'KILL')
@@ -132,7 +138,7 @@ export class Kubernetes {
     this.#running = new Map()
   }
 
-  /** Call it after `killServers`. */
+  /** Restarts the cluster with an empty etcd. Call `killServers` first. */
   async startEmpty(): Promise<void> {
     await this.#etcd.kill()
     await this.#etcd.startEmpty()
@@ -179,7 +185,7 @@ export class Kubernetes {
     return started
   }
 
-  /** A running program may be reading the file, so it is replaced in one step. */
+  /** Replaces the file atomically, because a running program may be reading it. */
   #write(name: string, content: string | Buffer): string {
     const path = join(this.#tier.directory, name)
     writeFileSync(`${path}.new`, content)

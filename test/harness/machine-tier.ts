@@ -1,4 +1,4 @@
-/** What the tiers on machines with a power switch have in common. */
+/** The base class for tiers whose machines can be powered off and on. */
 import { copyFileSync, existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -10,7 +10,7 @@ import { Tier, type TierAgent } from './tier.ts'
 export interface Machine {
   readonly name: string
   readonly host: number
-  /** The agent of the last boot. */
+  /** The agent that was started at the most recent boot. */
   agent: TierAgent
 }
 
@@ -37,36 +37,40 @@ export abstract class MachineTier extends Tier {
     return started
   }
 
-  /** Kills all processes of a machine. No other machine gets a packet that says so. */
+  /** Kills all processes on a machine, without any packet reaching the other machines to tell them. */
   async cutPower({ host }: Machine): Promise<void> {
     await this.machines.cutPower(host)
   }
 
-  /** Sends SIGTERM to the agent, as systemd does, and cuts the power when the agent has ended. */
+  /** Sends SIGTERM to the agent, as systemd does, and cuts the power once the agent has exited. */
   async shutDown(machine: Machine): Promise<void> {
     await this.signal(machine.name, 'TERM', machine.host)
     await machine.agent.process.exited
     await this.cutPower(machine)
   }
 
-  /** Boots a machine without power, and starts its agent. Its disk is as it was. */
+  /** Boots a machine that is powered off, and starts its agent. The machine's files are preserved. */
   async boot(machine: Machine): Promise<void> {
     const booted = this.#boot(machine)
     this.#boots.push(booted)
     await booted
   }
 
-  /** Stops all processes of a machine. Its kernel still accepts connections. */
+  /** Suspends all processes on a machine. Its kernel still accepts connections. */
   async freeze({ host }: Machine): Promise<void> {
     await this.machines.processes(host).freeze()
   }
 
   async thaw({ host }: Machine): Promise<void> {
     await this.machines.processes(host).thaw()
-    for (const { child } of this.#started) child.kill('SIGCONT') // nsenter stops when its child stops
+    // nsenter stops itself when its child is stopped, so it has to be resumed too.
+    for (const { child } of this.#started) child.kill('SIGCONT')
   }
 
-  /** Runs a command of `muster` on a machine. @returns its output. @throws when it fails */
+  /**
+   * Runs a `muster` command on a machine, and returns its output.
+   * @throws If the command fails.
+   */
   async askOn({ host, agent }: Machine, ...args: string[]): Promise<string> {
     const command = this.spawn([this.node, this.program, ...args, '--socket', agent.socket], {}, host)
     if ((await command.exited) !== 0)
@@ -74,7 +78,10 @@ export abstract class MachineTier extends Tier {
     return command.output.trim()
   }
 
-  /** Runs `work`. If it fails, the error names a directory with all logs, which outlives the tier. */
+  /**
+   * Runs `work`. If it fails, copies all logs to a directory that outlives the tier, and adds that
+   * directory to the error message.
+   */
   async keepLogsOnFailure<T>(work: () => Promise<T>): Promise<T> {
     try {
       return await work()
@@ -98,16 +105,18 @@ export abstract class MachineTier extends Tier {
   }
 
   override async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.allSettled(this.#boots) // or a machine would start after the end
+    // Wait for pending boots, or a machine could start after the tier has been disposed of.
+    await Promise.allSettled(this.#boots)
     await super[Symbol.asyncDispose]()
   }
 
-  /** Prepares a machine that has just booted. */
+  /** A hook that prepares a machine after it boots, before its agent starts. */
   protected async beforeAgent(_machine: Machine): Promise<void> {}
 
   async #boot(machine: Machine): Promise<void> {
     const { name, host, agent } = machine
-    rmSync(join(agent.directory, 'r'), { recursive: true, force: true }) // a real host has it in /run
+    // On a real host, the run directory is in /run, so it doesn't survive a reboot.
+    rmSync(join(agent.directory, 'r'), { recursive: true, force: true })
     await this.machines.boot(host)
     await this.beforeAgent(machine)
     machine.agent = this.startAgain(name, host)

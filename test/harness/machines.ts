@@ -1,30 +1,30 @@
-/** Hosts with a power switch. */
+/** Simulated hosts that can be powered off and on. */
 import { randomUUID } from 'node:crypto'
 import { Network } from './network.ts'
 import { Namespace, type TierHosts } from './namespaces.ts'
 
 /**
- * Each boot has its own id. `/run/containerd` is hidden, because a Docker engine would use the
- * containerd of this machine.
+ * Gives the host a new boot ID each time it boots. Also hides `/run/containerd`, because Docker would
+ * otherwise use the real machine's containerd.
  */
 const BOOT = `id=$(mktemp) && echo "$0" > "$id" && chmod a+r "$id"
 mount --bind "$id" /proc/sys/kernel/random/boot_id && rm "$id"
 [ ! -d /run/containerd ] || mount -t tmpfs tmpfs /run/containerd`
 
 /**
- * Hosts on a `Network`, each with a process namespace of its own. So all processes of a host
- * can die or freeze together, also its containers. Needs root.
+ * Hosts on a `Network`. Each host has its own PID namespace, so that all its processes, including its
+ * containers, can be killed or frozen together. Requires root.
  */
 export class Machines implements TierHosts {
   readonly network: Network
-  /** The machines that have power. */
+  /** The machines that are powered on. */
   readonly #running = new Map<number, Namespace>()
 
   private constructor(network: Network) {
     this.network = network
   }
 
-  /** @param hosts their numbers, as for `Network.open`. All have power at first */
+  /** @param hosts The host numbers, as for `Network.open`. All hosts start powered on. */
   static async open(hosts: readonly number[], network?: 'lan'): Promise<Machines> {
     const machines = new Machines(await Network.open(hosts, network))
     try {
@@ -44,7 +44,10 @@ export class Machines implements TierHosts {
     return this.network.siteIpOf(1)
   }
 
-  /** Linux shares the CPUs among sessions. In one session, all hosts would wait for each other. */
+  /**
+   * Runs each command in its own session, because Linux divides CPU time among sessions. If all hosts
+   * shared one session, they would have to wait for each other.
+   */
   enter(host: number): readonly string[] {
     return [...this.processes(host).enter, 'setsid']
   }
@@ -53,14 +56,17 @@ export class Machines implements TierHosts {
     return this.#running.has(host)
   }
 
-  /** @throws if the host has no power */
+  /**
+   * Returns a host's PID namespace.
+   * @throws If the host is powered off.
+   */
   processes(host: number): Namespace {
     const namespace = this.#running.get(host)
     if (namespace === undefined) throw new Error(`host ${host} has no power`)
     return namespace
   }
 
-  /** Kills all processes of a host. No other host gets a packet that says so. */
+  /** Kills all processes on a host, without any packet reaching the other hosts to tell them. */
   async cutPower(host: number): Promise<void> {
     const namespace = this.processes(host)
     await this.network.cutLink(host)
@@ -68,7 +74,7 @@ export class Machines implements TierHosts {
     await namespace[Symbol.asyncDispose]()
   }
 
-  /** Gives a host power again. It runs no process yet. */
+  /** Powers a host back on, without starting any programs on it. */
   async boot(host: number): Promise<void> {
     await this.network.renew(host)
     await this.#start(host)

@@ -1,4 +1,4 @@
-/** NaN without values. */
+/** Returns NaN if there are no values. */
 export function median(values: readonly number[]): number {
   const sorted = [...values].sort((a, b) => a - b)
   const middle = sorted.length >> 1

@@ -1,4 +1,4 @@
-/** Asks agents of either kind, Muster's or Serf's, in Serf's way. */
+/** Queries Muster agents and Serf agents through Serf's RPC protocol and command line. */
 import { execFile } from 'node:child_process'
 import { promisify } from 'node:util'
 import { formatAddress } from '../../src/base/tools/index.ts'
@@ -11,13 +11,13 @@ const run = promisify(execFile)
 
 export type AgentKind = 'serf' | 'muster'
 
-/** An agent of either kind that a tier has started. */
+/** A Muster or Serf agent that a tier has started. */
 export interface ClusterAgent {
   readonly kind: AgentKind
   readonly name: string
   readonly address: string
   readonly rpc: string
-  /** The socket of Muster's API. If it is given, the agent need not listen on `rpc`. */
+  /** The socket of Muster's API. If this is set, the agent doesn't need to listen on `rpc`. */
   readonly socket?: string
   readonly process: TestProcess
 }
@@ -31,9 +31,9 @@ export interface MemberRow {
 }
 
 /**
- * The members that an agent knows, sorted by name.
- * @param by the command that asks the agent. Without it, this process asks over RPC, which takes
- * much less CPU time
+ * Returns the members that an agent knows about, sorted by name.
+ * @param by The program whose `members` command should query the agent. By default, the test process
+ *   queries it over RPC, which takes much less CPU time.
  */
 export async function members(agent: ClusterAgent, by?: AgentKind): Promise<MemberRow[]> {
   const rows = by === undefined ? await askForMembers(agent) : await runMembers(agent, by)
@@ -61,7 +61,7 @@ async function runMembers({ rpc }: ClusterAgent, by: AgentKind): Promise<MemberR
   return (JSON.parse(stdout) as { members: MemberRow[] | null }).members ?? []
 }
 
-/** Runs the stock `serf` against an agent that has RPC on TCP. @returns what it printed */
+/** Runs the real `serf` command against an agent that serves RPC over TCP, and returns its output. */
 export async function serf(agent: ClusterAgent, ...argv: string[]): Promise<string> {
   const [command, ...rest] = argv
   const { stdout } = await run(

@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh mise-archive.sh FOLDER LANGUAGE VERSION
 #
-# Makes FOLDER/LANGUAGE-VERSION.tar.gz for mise-stand-in.ts, unless it is there.
+# Creates FOLDER/LANGUAGE-VERSION.tar.gz for mise-stand-in.ts, unless it already exists.
 set -eu
 language=$2 version=$3 archive=$1/$2-$3.tar.gz
 mkdir -p "$1"
@@ -30,8 +30,9 @@ python)
   ;;
 ruby)
   conda ruby "ruby=${version%.*}"
-  sed -i 's|[^" =]*x86_64-conda[a-z0-9_]*-linux-gnu-||g' ruby/lib/ruby/*/*/rbconfig.rb # the host's compiler
-  # conda-forge has few patches, and Bundler insists on one. So this Ruby claims to be it.
+  sed -i 's|[^" =]*x86_64-conda[a-z0-9_]*-linux-gnu-||g' ruby/lib/ruby/*/*/rbconfig.rb # Use the host's compiler.
+  # conda-forge has only some patch releases, and Bundler requires an exact match, so make this Ruby
+  # report the requested version.
   sed -i "2i Object.send(:remove_const, :RUBY_VERSION); RUBY_VERSION = '$version'" ruby/lib/ruby/*/rubygems.rb
   ;;
 esac

@@ -1,8 +1,11 @@
 /**
- * node --import tsx test/harness/mise-stand-in.ts SOCKET ADDRESS     prints the variables for hosts that reach SOCKET at ADDRESS
+ * node --import tsx test/harness/mise-stand-in.ts SOCKET ADDRESS
  *
- * Stands in for the servers from which mise downloads. It makes each archive when it is first asked for:
- * Python, Ruby and Java from conda-forge, and Go from the module proxy. Needs micromamba and go, on amd64.
+ * Stands in for the servers that mise downloads from. It listens on SOCKET, and prints the environment
+ * variables for hosts that reach SOCKET at ADDRESS.
+ *
+ * Each archive is built when it is first requested. Python, Ruby and Java come from conda-forge, and Go
+ * comes from the Go module proxy. Requires micromamba and go, on amd64.
  */
 import { createHash } from 'node:crypto'
 import { readFileSync } from 'node:fs'
@@ -13,7 +16,10 @@ import { run } from '../../src/base/tools/index.ts'
 const ARCHIVES = `${import.meta.dirname}/../../node_modules/.cache/mise-stand-in`
 const DATE = '2025-01-01T00:00:00Z'
 
-/** Returns the variables that lead mise to the stand-in. Nobody has signed its archives. */
+/**
+ * Returns the environment variables that point mise at the stand-in. They turn off attestation checks,
+ * because the stand-in's archives aren't signed.
+ */
 export function standInVariables(address: string): Record<string, string> {
   return {
     MISE_URL_REPLACEMENTS: JSON.stringify({ 'https://': `http://${address}/` }),

@@ -1,4 +1,4 @@
-/** Debian's dnsmasq on host 1 of a tier. It answers for the names that end in `.test`. */
+/** Runs Debian's dnsmasq on host 1 of a tier, as the DNS server for domains that end in `.test`. */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { programPath } from './programs.ts'
@@ -20,7 +20,10 @@ export class NameServer {
     this.#hostsFile = join(tier.directory, 'hosts')
   }
 
-  /** Starts it without addresses. @param flags such as `--srv-host=…` */
+  /**
+   * Starts dnsmasq with an empty hosts file.
+   * @param flags Extra flags, such as `--srv-host=…`.
+   */
   async start(...flags: string[]): Promise<void> {
     writeFileSync(this.#hostsFile, '')
     const started = this.#tier.run('dnsmasq', [
@@ -40,7 +43,10 @@ export class NameServer {
     await until(() => started.output.includes(`read ${this.#hostsFile}`), 'dnsmasq has started')
   }
 
-  /** Replaces all addresses. @param lines as in /etc/hosts */
+  /**
+   * Replaces all address records.
+   * @param lines Lines in the format of /etc/hosts.
+   */
   async setHosts(lines: readonly string[]): Promise<void> {
     writeFileSync(this.#hostsFile, lines.map(line => `${line}\n`).join(''))
     await this.#tier.signal('dnsmasq', 'HUP')

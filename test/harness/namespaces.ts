@@ -1,4 +1,7 @@
-/** The hosts of a test: process namespaces that end with the test, and the addresses in them. */
+/**
+ * Provides the hosts of a test: their IP addresses, and PID namespaces that are destroyed when the test
+ * ends.
+ */
 import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
@@ -9,8 +12,8 @@ import { programPath } from './programs.ts'
 
 const run = promisify(execFile)
 /**
- * The first process of a namespace. It reaps orphans. It ends with its standard input, and all
- * others end with it.
+ * The init process of a namespace, which reaps orphans. It exits when its standard input is closed, and
+ * the kernel then kills all other processes in the namespace.
  */
 const INIT = 'exec 3<&0; cat <&3 >/dev/null & echo up; wait $!'
 
@@ -18,13 +21,13 @@ const INIT = 'exec 3<&0; cat <&3 >/dev/null & echo up; wait $!'
 export interface TierHosts extends AsyncDisposable {
   ip(host: number): string
   /**
-   * The address of host 1 for clients in the test's own process. It works while cables between
-   * hosts are cut.
+   * The IP address at which clients in the test process reach host 1. It stays reachable while the
+   * links between hosts are cut, except on a LAN, where clients use the same link.
    */
   readonly siteIp: string
-  /** The first words of a command that runs on a host. */
+  /** Returns the prefix that makes a command run on a host. */
   enter(host: number): readonly string[]
-  /** Variables of every process that runs there. */
+  /** Environment variables for every process that runs on these hosts. */
   readonly env?: Readonly<Record<string, string>>
 }
 
@@ -34,38 +37,39 @@ let used = 0
 let mayUnshare: boolean | undefined
 
 /**
- * The first three numbers of loopback addresses that no other test uses, such as `127.111.7`.
+ * Returns the first three octets of a range of loopback addresses that no other test uses, such as
+ * `127.111.7`.
  */
 export function freshNet(): string {
   return `127.${110 + worker}.${used++ % 256}`
 }
 
-/** A number for a `Network` that no other test uses, 0 to 255. */
+/** Returns a number from 0 to 255 for a `Network`, which no other test uses. */
 export function freshNumber(): number {
   return worker * 64 + (used++ % 64)
 }
 
-/** A process, with the pids that it has in its namespace. */
+/** A process in a namespace. The PIDs are those seen inside the namespace. */
 export interface Listed {
   readonly pid: number
   readonly parent: number
-  /** Empty for a process that has ended, but is not reaped yet. */
+  /** Empty for a zombie process. */
   readonly argv: readonly string[]
 }
 
 interface NamespaceOptions {
-  /** Adds a network namespace, which is empty. */
+  /** Also creates an empty network namespace. */
   readonly ownNetwork?: boolean
-  /** The file of a network namespace to use. Needs root. */
+  /** The file of an existing network namespace to join. Requires root. */
   readonly networkFile?: string
 }
 
 /**
- * A process namespace. Nothing in it outlives the test, not even services that an agent leaves
- * running on purpose.
+ * A PID namespace. No process in it outlives the test, not even the services that an agent deliberately
+ * leaves running.
  */
 export class Namespace implements AsyncDisposable {
-  /** The first words of a command that runs in the namespace. */
+  /** The prefix that makes a command run in the namespace. */
   readonly enter: readonly string[]
   readonly #init: ChildProcess
 
@@ -97,7 +101,7 @@ export class Namespace implements AsyncDisposable {
     return namespace
   }
 
-  /** The pid of the namespace's first process, as seen from outside. */
+  /** The PID of the `unshare` process that created the namespace, as seen from outside. */
   get pid(): number {
     return this.#init.pid as number
   }
@@ -108,7 +112,10 @@ export class Namespace implements AsyncDisposable {
     return (await run(program as string, argv)).stdout
   }
 
-  /** Stops all processes with SIGSTOP. The `cat` of `INIT` continues, so the namespace still ends with the test. */
+  /**
+   * Suspends all processes with SIGSTOP. The `cat` in `INIT` (PID 2) is resumed, so that the namespace
+   * is still destroyed when the test ends.
+   */
   async freeze(): Promise<void> {
     await this.exec('sh', '-c', 'kill -STOP -1; kill -CONT 2')
   }
@@ -117,19 +124,19 @@ export class Namespace implements AsyncDisposable {
     await this.exec('sh', '-c', 'kill -CONT -1')
   }
 
-  /** Returns the pids that the namespace's processes have outside it. */
+  /** Returns the PIDs of the namespace's processes, as seen from outside. */
   outerPids(): string[] {
     const own = readlinkSync(`/proc/${this.pid}/ns/pid_for_children`)
     return readdirSync('/proc').filter(name => {
       try {
         return /^\d+$/.test(name) && readlinkSync(`/proc/${name}/ns/pid`) === own
       } catch {
-        return false // the process has ended
+        return false // The process has exited.
       }
     })
   }
 
-  /** All processes, also those in containers. */
+  /** Lists all processes, including those in containers. */
   list(): Listed[] {
     const proc = `/proc/${this.pid}/root/proc`
     return readdirSync(proc)
@@ -140,7 +147,7 @@ export class Namespace implements AsyncDisposable {
           const argv = readFileSync(`${proc}/${pid}/cmdline`, 'utf8').split('\0').slice(0, -1)
           return [{ pid: Number(pid), parent: Number(/^PPid:\s*(\d+)/m.exec(status)?.[1]), argv }]
         } catch {
-          return [] // the process has ended
+          return [] // The process has exited.
         }
       })
   }
@@ -154,9 +161,9 @@ export class Namespace implements AsyncDisposable {
 }
 
 /**
- * Hosts that are loopback addresses, without a namespace. So a test can signal a process directly
- * and read `/proc` for it. But services of a killed agent would stay.
- * @param before the number of addresses to skip
+ * Returns hosts that are just loopback addresses, without a namespace. This lets a test signal a
+ * process directly and inspect it in `/proc`, but the services of a killed agent would be left running.
+ * @param before The number of addresses to skip.
  */
 export function bareLoopback(net = freshNet(), before = 0): TierHosts {
   const ip = (host: number) => `${net}.${before + host}`
@@ -164,9 +171,10 @@ export function bareLoopback(net = freshNet(), before = 0): TierHosts {
 }
 
 /**
- * Opens hosts that are loopback addresses. Most users may not make a process namespace. Then a variable
- * marks the processes, so that they end with the test all the same.
- * @param net the first three numbers of the addresses
+ * Opens hosts that are loopback addresses and share one PID namespace. Unprivileged users can't create
+ * that namespace, so for them an environment variable marks the processes instead, which still lets
+ * them be killed when the test ends.
+ * @param net The first three octets of the addresses.
  */
 export async function openLoopback(net = freshNet()): Promise<TierHosts> {
   mayUnshare ??= spawnSync(programPath('unshare'), ['-pf', '--mount-proc', 'true']).status === 0

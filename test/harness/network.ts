@@ -1,21 +1,22 @@
 /**
- * The network of `Machines`, with cables that can be cut. Each host has a network namespace on
- * bridges. All of them are inside one outer namespace, which ends with the test, even if the
- * test is killed.
+ * The network that `Machines` run on, whose links ("cables") can be cut. Each host has its own network
+ * namespace, which is connected to bridges. All of this lives inside one outer namespace, which is
+ * destroyed when the test ends, even if the test is killed.
  *
  * ```
  *   test process ── client ──┐
  *                          host 1 ── data ───┬─ bridge `data` ───┬── data ─── host 2 …
  *                                 └─ gossip ─┴─ bridge `gossip` ─┴─ gossip ─┘
  * ```
- * A host has one address. Traffic to or from port 7946 uses the cable `gossip`, and all other
- * traffic the cable `data`. So each can be cut alone. Clients run in the test's own process,
- * which reaches each host over a third bridge, `client`.
+ * Each host has one IP address for traffic between hosts. Traffic to or from port 7946 uses the
+ * `gossip` link, and all other traffic uses the `data` link, so that either can be cut separately.
+ * Clients run in the test process, which reaches each host over a third bridge, `client`.
  *
- * A LAN (`open(hosts, 'lan')`) has only the bridge `data`, and the test's own process is on it, too. It has
- * IPv6, and neighbours are found by ARP, so an address can move between hosts.
+ * A LAN (`open(hosts, 'lan')`) uses only the `data` bridge, to which the test process is also
+ * connected. A LAN has IPv6, and uses ARP instead of static entries, so that an IP address can move
+ * between hosts.
  *
- * Needs root.
+ * Requires root.
  */
 import { execFile } from 'node:child_process'
 import { mkdtempSync, rmSync } from 'node:fs'
@@ -28,8 +29,8 @@ import { programPath } from './programs.ts'
 const run = promisify(execFile)
 const GOSSIP_PORT = 7946
 /**
- * The number of a route table, and the preference of the rules that lead to it. The system uses
- * neither.
+ * The number of the routing table for gossip, and the preference of the rules that select that table.
+ * The system doesn't use this number for either purpose.
  */
 const GOSSIP_TABLE = 77
 
@@ -53,9 +54,11 @@ export class Network implements AsyncDisposable {
   }
 
   /**
-   * Host `h` is 10.77.n.h, where n differs from test to test. Clients reach it as 10.78.n.h.
-   * @param hosts the numbers of the hosts, 1 to 250. Host 1 is required
-   * @throws when this process may not change its network. Nothing is left behind then
+   * Creates the network. Host `h` has the IP address 10.77.n.h, where n differs between tests. Clients
+   * reach the host at 10.78.n.h, or at its own address on a LAN.
+   * @param hosts The host numbers, from 1 to 250. Host 1 is required.
+   * @throws If this process isn't allowed to configure the network. Nothing is left behind in that
+   *   case.
    */
   static async open(hosts: readonly number[], kind?: 'lan'): Promise<Network> {
     const opened = new Network(
@@ -84,17 +87,20 @@ export class Network implements AsyncDisposable {
     return `fd77:${this.#n + 1}::${host}`
   }
 
-  /** The address of a host for clients in the test's own process. */
+  /** Returns the IP address at which clients in the test process reach a host. */
   siteIpOf(host: number): string {
     return this.#isLan ? this.ip(host) : `10.78.${this.#n}.${host}`
   }
 
-  /** The file of a host's network namespace, as the test's own process can open it. */
+  /** Returns the path at which the test process can open a host's network namespace. */
   networkFile(host: number): string {
     return `/proc/${this.#namespace.pid}/root${this.#netOf(host)}`
   }
 
-  /** Gives a host a new network, as after a boot: it knows no connection, and has no firewall rule. */
+  /**
+   * Gives a host a new network namespace, so that it has no connections or firewall rules, as after a
+   * reboot.
+   */
   async renew(host: number): Promise<void> {
     await this.#onBridge([
       ...this.#bridges.map(bridge => `ip link del ${bridge}${host}`),
@@ -103,12 +109,15 @@ export class Network implements AsyncDisposable {
     ])
   }
 
-  /** The first words of a command that runs in a host's network, also while that host is frozen. */
+  /**
+   * Returns the prefix that makes a command run in a host's network namespace. This works even while
+   * the host is frozen.
+   */
   enter(host: number): readonly string[] {
     return [...this.#namespace.enter, programPath('nsenter'), `--net=${this.#netOf(host)}`, '--']
   }
 
-  /** Runs a command in a host's network. @returns its output */
+  /** Runs a command in a host's network namespace, and returns its output. */
   async exec(host: number, ...command: string[]): Promise<string> {
     const [program, ...argv] = [...this.enter(host), ...command]
     return (await run(program as string, argv)).stdout
@@ -127,8 +136,8 @@ export class Network implements AsyncDisposable {
   }
 
   /**
-   * Cuts one direction: the host receives nothing, but its own packets still arrive at the
-   * others.
+   * Cuts the links in one direction, so that the host receives nothing while its own packets still
+   * reach the other hosts.
    */
   async deafen(host: number, cables = this.#cables): Promise<void> {
     await this.#onBridge(cables.map(cable => `${this.#delivery(cable, host, 'off')} fdb_flush`))
@@ -138,7 +147,10 @@ export class Network implements AsyncDisposable {
     await this.#onBridge(cables.map(cable => this.#delivery(cable, host, 'on')))
   }
 
-  /** Lets no packet pass between these hosts, not even ARP. Each still reaches all others. An empty list heals. */
+  /**
+   * Blocks all packets between these hosts, including ARP. Each of them can still reach all other
+   * hosts. Pass an empty list to heal the partition.
+   */
   async separate(hosts: readonly number[]): Promise<void> {
     await this.#onBridge(
       this.#hosts.flatMap(host =>
@@ -150,15 +162,15 @@ export class Network implements AsyncDisposable {
     )
   }
 
-  /** The hardware address of a host's cable `data`. */
+  /** Returns the MAC address of a host's `data` interface. */
   mac(host: number): string {
     return macOf('data', host)
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
     await this.#namespace[Symbol.asyncDispose]()
-    // The network and its cable end with the last process, unless open connections keep them for
-    // a while.
+    // The kernel removes the namespace and its veth pair when the last process exits, but open
+    // connections can delay that, so delete the pair explicitly.
     await run(programPath('ip'), ['link', 'del', this.clientCable]).catch(() => undefined)
     rmSync(this.#directory, { recursive: true, force: true })
   }
@@ -184,7 +196,8 @@ export class Network implements AsyncDisposable {
   }
 
   /**
-   * Lines that make a host: a network namespace, kept by a file, and its cables to the bridges.
+   * Returns the shell commands that create a host's network namespace, keep it alive by mounting it on
+   * a file, and connect it to the bridges.
    */
   #hostLines(host: number): string[] {
     const net = this.#netOf(host)
@@ -195,7 +208,8 @@ export class Network implements AsyncDisposable {
         `ip link set ${bridge}${host} master ${bridge} up`,
       ]),
       this.#withinHost(host, [
-        'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries', // or connections of killed processes keep the network for minutes
+        // Without this, the connections of killed processes keep the namespace alive for minutes.
+        'echo 1 > /proc/sys/net/ipv4/tcp_orphan_retries',
         ...(this.#isLan ? this.#lanLines(host) : this.#insideLines(host)),
       ]),
     ]
@@ -210,13 +224,15 @@ export class Network implements AsyncDisposable {
   }
 
   /**
-   * Lines that run inside a host. Neighbours are entered by hand, so that a healed cable works
-   * at once.
+   * Returns the shell commands that configure the network inside a host. They add static ARP entries,
+   * so that a link works again as soon as it is restored.
    */
   #insideLines(host: number): string[] {
     const neighbours = this.#hosts.filter(other => other !== host)
     return [
-      'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter', // gossip arrives on one interface, and responses leave on another
+      // Turn off reverse path filtering, because gossip arrives on one interface and responses leave on
+      // another.
+      'echo 0 > /proc/sys/net/ipv4/conf/all/rp_filter',
       ...CABLES.map(
         cable => `echo 0 > /proc/sys/net/ipv4/conf/${cable}/rp_filter && ip link set ${cable} up`,
       ),
@@ -249,7 +265,7 @@ export class Network implements AsyncDisposable {
     return `ip link set ${cable}${host} type bridge_slave ${ways.join(' ')}`
   }
 
-  /** The name of the client cable's end in the test's own network. */
+  /** The name of the interface that connects the test process to this network. */
   get clientCable(): string {
     return `client-${this.#n}`
   }
@@ -267,12 +283,12 @@ export class Network implements AsyncDisposable {
   }
 }
 
-/** A line for the shell that does nothing on a machine without IPv6. */
+/** Wraps a shell command so that it is skipped on a machine without IPv6. */
 function withIpv6(line: string): string {
   return `if grep -qs 0 /proc/sys/net/ipv6/conf/default/disable_ipv6; then ${line}; fi`
 }
 
-/** A locally administered address for each cable and host. */
+/** Returns a locally administered MAC address that is unique to the bridge and the host. */
 function macOf(bridge: Bridge, host: number): string {
   return `02:77:00:00:0${BRIDGES.indexOf(bridge)}:${host.toString(16).padStart(2, '0')}`
 }

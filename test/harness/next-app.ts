@@ -1,6 +1,7 @@
 /**
- * The application of `create-next-app`, with a server action, for hosts that cannot reach a registry. It is
- * generated once, and kept in node_modules/.cache with all packages that its build needs.
+ * The application that `create-next-app` generates, plus a server action. It is generated once, and
+ * cached in node_modules/.cache with all the packages that its build needs, because the test hosts
+ * can't reach the npm registry.
  */
 import { execFileSync } from 'node:child_process'
 import { cpSync, existsSync, mkdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
@@ -30,7 +31,7 @@ export function copyNextApp(folder: string, npmCache: string): void {
   cpSync(join(CACHE, 'npm'), npmCache, { recursive: true })
   const edit = (name: string, change: (text: string) => string) =>
     writeFileSync(join(folder, name), change(readFileSync(join(folder, name), 'utf8')))
-  // The build would download the web fonts.
+  // Remove the web fonts, because the build would try to download them.
   edit('app/layout.tsx', text =>
     text.replaceAll(/^import .*next\/font.*$|^const geist[^;]*;|\$\{geist\w+\.variable\}/gm, ''),
   )
@@ -41,10 +42,13 @@ export function copyNextApp(folder: string, npmCache: string): void {
   writeFileSync(join(folder, 'app/actions.ts'), ACTIONS)
 }
 
-/** Returns the settings of the service. @param npmCache the copy of npm's cache, as the hosts see it */
+/**
+ * Returns the service's settings.
+ * @param npmCache The path of the copy of npm's cache, as the hosts see it.
+ */
 export function nextService(npmCache: string) {
   return {
-    // npm must be able to write into its cache.
+    // Copy the cache, because npm needs to be able to write to it.
     build: `cp -ru ${npmCache}/_cacache/. ~/.npm/_cacache/ && ${INSTALL} && npm run build`,
     command: 'npm start',
     ready: { http: '/' },
@@ -57,7 +61,7 @@ export function nextService(npmCache: string) {
   }
 }
 
-/** Changes one line of the client's code. The page shows `version` on its button. */
+/** Changes one line of the client-side code, so that the page shows `version` on its button. */
 export function setNextVersion(folder: string, version: string): void {
   writeFileSync(join(folder, 'app/order.tsx'), ORDER.replace('VERSION', version))
 }

@@ -8,42 +8,53 @@ import type { Tier } from './tier.ts'
 import { eventually } from './wait.ts'
 
 const PORT = 4646
-/** Has all rights, if the agent has ACLs. */
+/** The token that has all permissions when ACLs are enabled. */
 const ROOT_TOKEN = '00000000-0000-0000-0000-000000000001'
 const NS_PER_MS = 1e6
-/** Nomad makes a cgroup for each task, which would outlive a killed agent. So it runs where it sees none. */
+/**
+ * Hides the cgroup file system from Nomad. Otherwise it would create a cgroup for each task, and those
+ * would be left behind when the agent is killed.
+ */
 const WITHOUT_CGROUPS = ['unshare', '-m', 'sh', '-c', 'umount -l /sys/fs/cgroup; exec "$@"', 'sh']
 
 interface NomadOptions {
-  /** Default: 110. */
+  /** The host number. Default: 110. */
   readonly host?: number
-  /** Denies everything to those without a token. */
+  /** Enables ACLs, and denies all requests that have no token. */
   readonly hasAcls?: boolean
-  /** Makes it a client of this server. Default: it is the only server. */
+  /** Runs the agent as a client of this server. By default, the agent is the cluster's only server. */
   readonly server?: Nomad
-  /** Makes it a server that runs no tasks. */
+  /** Runs the agent as a server only, so that it runs no tasks. */
   readonly isOnlyServer?: boolean
-  /** Gets the services with `provider: 'consul'`. */
+  /** The Consul agent with which Nomad registers services that have `provider: 'consul'`. */
   readonly consul?: Consul
-  /** More of Nomad's configuration, as HCL. */
+  /** Extra Nomad configuration, in HCL. */
   readonly config?: string
 }
 
-/** A job with one group, whose task is the tier's application. It has the service `web`. */
+/**
+ * A job with one group, whose task runs the tier's application. The job registers the service `web`.
+ */
 export interface WebJob {
   /** Default: `shop`. */
   readonly name?: string
   readonly count?: number
-  /** Default: the agent's host, and a port that Nomad chooses. With a host, the tier's port for servers. */
+  /**
+   * The host whose IP address the tasks listen on, using the tier's `web` port. By default, they listen
+   * on the Nomad agent's host, on a port that Nomad chooses.
+   */
   readonly host?: number
-  /** The servers answer with this name. A new one makes a rolling update. Default: `v1`. */
+  /**
+   * The server name that the tasks put in their responses. Changing it triggers a rolling update.
+   * Default: `v1`.
+   */
   readonly version?: string
   readonly provider?: 'nomad' | 'consul'
   readonly tags?: readonly string[]
   /** Default: 3 s. */
   readonly shutdownDelayMs?: number
   readonly env?: Readonly<Record<string, string>>
-  /** More fields of the group, as in Nomad's API. */
+  /** Extra fields for the task group, as in Nomad's API. */
   readonly group?: object
 }
 
@@ -67,21 +78,21 @@ export class Nomad {
     this.name = `nomad-${this.#host}`
   }
 
-  /** Resolves when it can run jobs. It ends with the tier, and so do its tasks. */
+  /** Resolves once the agent can run jobs. The agent and its tasks are stopped with the tier. */
   static async start(tier: Tier, options: NomadOptions = {}): Promise<Nomad> {
     const nomad = new Nomad(tier, options)
     await nomad.startEmpty()
     return nomad
   }
 
-  /** Like `start`, but does not wait. For an agent that will not get ready. */
+  /** Like `start`, but doesn't wait. Use this for an agent that will never become ready. */
   static launch(tier: Tier, options: NomadOptions): Nomad {
     const nomad = new Nomad(tier, options)
     nomad.#launch()
     return nomad
   }
 
-  /** Starts the agent without data, also after `kill`. */
+  /** Starts the agent with an empty data directory. You can call this again after `kill`. */
   async startEmpty(): Promise<void> {
     const { hasAcls, server, isOnlyServer } = this.#options
     const started = this.#launch()
@@ -98,13 +109,17 @@ export class Nomad {
     }
   }
 
-  /** Its tasks go on. */
+  /** Kills the agent. Its tasks keep running. */
   async kill(): Promise<void> {
     await this.#tier.signal(this.name, 'KILL', this.#host)
     await this.#process?.exited
   }
 
-  /** Calls the API with all rights. @param path follows `/v1/`. @throws if the status is not 200 */
+  /**
+   * Calls the HTTP API with all permissions.
+   * @param path The part of the path after `/v1/`.
+   * @throws If the status is not 2xx.
+   */
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
     const response = await fetch(`http://${this.address}/v1/${path}`, {
       method,
@@ -116,7 +131,7 @@ export class Nomad {
     return (text === '' ? undefined : JSON.parse(text)) as T
   }
 
-  /** Makes a token with these capabilities in the namespace `default`. */
+  /** Creates an ACL token that has these capabilities in the `default` namespace. */
   async token(...capabilities: string[]): Promise<string> {
     const Name = `policy-${crypto.randomUUID()}`
     const Rules = `namespace "default" { capabilities = ${JSON.stringify(capabilities)} }`
@@ -144,7 +159,8 @@ export class Nomad {
     const group = {
       Name: 'front',
       Count: count,
-      // Replaces Nomad's own constraint, which wants Consul 1.8. conda-forge has only 1.7.
+      // Replaces Nomad's default constraint, which requires Consul 1.8, because conda-forge only has
+      // 1.7.
       Constraints: this.#options.consul && [{ LTarget: `\${attr.consul.version}`, Operand: 'is_set' }],
       ShutdownDelay: (job.shutdownDelayMs ?? 3_000) * NS_PER_MS,
       Networks: [{ DynamicPorts: [{ Label: 'http' }] }],
@@ -160,7 +176,9 @@ export class Nomad {
     })
   }
 
-  /** Sets the count as an operator does. Waits while a deployment forbids that. */
+  /**
+   * Sets the group's count, as an operator would. Retries while a Nomad deployment blocks the change.
+   */
   async scale(count: number, job = 'shop'): Promise<void> {
     const body = { Count: count, Target: { Group: 'front' } }
     await eventually(() => this.api('POST', `job/${job}/scale`, body), Boolean)

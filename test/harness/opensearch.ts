@@ -22,7 +22,7 @@ export class OpenSearch extends SearchServer {
     }
   }
 
-  /** Only the module for HTTP is needed. */
+  /** Installs OpenSearch without its modules, except for the one that provides HTTP. */
   #install(): void {
     for (const part of ['bin', 'lib', 'agent', 'config', 'modules/transport-netty4'])
       cpSync(condaPath(`libexec/opensearch/${part}`), join(this.home, part), { recursive: true })

@@ -1,6 +1,7 @@
 /**
- * The sample application without Express and without sessions, for tests. Express needs three times the CPU time, for
- * the start and for each request. The environment is that of src/sandbox/drivers/apps/webapp/main.ts.
+ * A version of the sample application without Express or sessions. Tests use it because Express takes
+ * three times as much CPU time, both at startup and for each request. It uses the same environment
+ * variables as src/sandbox/drivers/apps/webapp/main.ts.
  */
 import { openSync, writeSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -10,7 +11,8 @@ const { HOST, PORT, SERVER_IP, SERVER_NAME, SERVER_LEDGER } = process.env
 const identity = { 'x-backend-ip': SERVER_IP, 'x-backend-name': SERVER_NAME }
 const ledger = openSync(SERVER_LEDGER, 'a')
 
-// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+// The long timeout leaves it to the load balancer to close idle connections. If the server closed one,
+// a request might already be on its way over that connection.
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
   const id = request.headers['x-ledger-id']
   if (request.method === 'POST' && id !== undefined) writeSync(ledger, `${String(id)}\n`)
@@ -35,7 +37,7 @@ server.on('error', failure => {
 server.listen(Number(PORT), HOST, () => console.log(`listening on ${HOST}:${PORT}`))
 for (const signal of ['SIGTERM', 'SIGINT']) process.once(signal, () => server.close())
 
-/** Loads `ws` only now, because most tests open no WebSocket. */
+/** Loads `ws` lazily, because most tests don't open a WebSocket. */
 function newEcho() {
   const { WebSocketServer } = createRequire(import.meta.url)('ws')
   return new WebSocketServer({ noServer: true }).on('headers', headers =>

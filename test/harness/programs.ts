@@ -7,22 +7,25 @@ export { MUSTER, WEBAPP, WORKERS_APP } from '../../src/sandbox/index.ts'
 
 export const ROOT = resolve(import.meta.dirname, '../..')
 
-/** An application with worker slots and WebSockets, which hangs after a signal. */
+/** An application with a limited number of workers and with WebSockets, which hangs on SIGUSR2. */
 export const SCALE_APP = join(ROOT, 'test/harness/scale-app.mjs')
 /** An application with long downloads and uploads. */
 export const TRANSFER_APP = join(ROOT, 'test/harness/transfer-app.mjs')
-/** An application without sessions, which starts faster. */
+/** A version of the sample application that has no sessions and starts faster. */
 export const PLAIN_WEBAPP = join(ROOT, 'test/harness/plain-webapp.mjs')
 
 /** The application that tests deploy. */
 export const SHOP_APP = join(ROOT, 'test/harness/shop-app.cjs')
-/** An application that costs almost nothing, for tests with many. */
+/** An application that uses almost no resources, for tests that run many instances. */
 export const TINY_APP = join(ROOT, 'test/harness/tiny-app.pl')
 
-/** The downloads of scripts/runtimes.mjs. */
+/** The directory that scripts/runtimes.mjs downloads to. */
 export const RUNTIMES = join(ROOT, 'node_modules/.cache/runtimes')
 
-/** The path of a program of a Debian package. @throws with the package to install */
+/**
+ * Returns the path of a program from a Debian package.
+ * @throws If the program is missing, with instructions for installing it.
+ */
 export function programPath(name: string): string {
   const found = [...(process.env['PATH'] ?? '').split(':'), '/usr/sbin', '/sbin']
     .map(dir => join(dir, name))

@@ -1,4 +1,7 @@
-/** Deploys a release through the agents' API, as `muster deploy` does after its work over SSH. */
+/**
+ * Deploys a release through the agents' API, as `muster deploy` does once it has prepared the hosts
+ * over SSH.
+ */
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import type { DeployReport } from '../../src/replicas/rollout/responses.ts'
@@ -13,13 +16,13 @@ export interface RunningDeploy {
   /** Waits until the deploy has an event with this code. */
   untilEvent(code: DeployReport['events'][number]['code']): Promise<DeployReport>
   untilEnd(): Promise<DeployReport>
-  /** Does what Ctrl-C does. */
+  /** Interrupts the deploy, as Ctrl-C would. */
   interrupt(): Promise<unknown>
 }
 
 /**
- * Starts a deploy of the application `shop`. The first host runs the job.
- * @param servicesOf returns a host's services. Their names begin with `shop_`
+ * Starts a deploy of the application `shop`. The first host runs the deploy job.
+ * @param servicesOf Returns a host's services, whose names must start with `shop_`.
  */
 export async function beginDeploy(
   hosts: readonly TierAgent[],
@@ -49,12 +52,12 @@ export async function beginDeploy(
   }
 }
 
-/** Runs a deploy as `beginDeploy` does, and waits for its end. */
+/** Starts a deploy as `beginDeploy` does, and waits for it to finish. */
 export async function runDeploy(...args: Parameters<typeof beginDeploy>): Promise<DeployReport> {
   return await (await beginDeploy(...args)).untilEnd()
 }
 
-/** Returns the output of a deploy's migration, and the sentence about its end. */
+/** Returns the output of a deploy's migration, followed by the message that says how it ended. */
 export function migrationText({ events }: DeployReport): string {
   const lines = events.flatMap(event => {
     if (event.code === 'pre-deploy-output') return event.lines

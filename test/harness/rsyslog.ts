@@ -10,11 +10,14 @@ import { until } from './wait.ts'
 
 const RELP_PORT = 2514
 const TCP_PORT = 5514
-/** In the order of `SyslogMessage`. rsyslog writes a tab in a message as `#011`, so tabs can separate them. */
+/**
+ * The rsyslog properties, in the same order as the fields of `SyslogMessage`. Tabs can safely separate
+ * them, because rsyslog escapes a tab in a message as `#011`.
+ */
 const PROPERTIES =
   'pri-text timereported:::date-rfc3339 hostname app-name procid msgid structured-data msg'
 
-/** A message as rsyslog has understood it. */
+/** A message as rsyslog parsed it. */
 export interface SyslogMessage {
   /** Such as `local0.info`. */
   readonly priority: string
@@ -27,15 +30,15 @@ export interface SyslogMessage {
   readonly text: string
 }
 
-/** Listens for RELP and TCP, and writes each message into one file before it confirms it. */
+/** Listens for RELP and TCP, and writes each message to a file before acknowledging it. */
 export class Rsyslog implements AsyncDisposable {
   readonly directory = mkdtempSync(join(tmpdir(), 'rsyslog-'))
-  /** Has one line for each message. */
+  /** The output file, which has one line for each message. */
   readonly file = join(this.directory, 'messages')
   readonly ip: string
   #process: TestProcess | undefined
 
-  /** @param relpOptions more parameters of the input `imrelp` */
+  /** @param relpOptions Extra parameters for the `imrelp` input. */
   constructor(ip = `${freshNet()}.1`, relpOptions = '') {
     this.ip = ip
     const format = PROPERTIES.split(' ').map(name => `%${name}%`)
@@ -54,7 +57,7 @@ export class Rsyslog implements AsyncDisposable {
     return `${scheme}://${this.ip}:${scheme === 'tcp' ? TCP_PORT : RELP_PORT}`
   }
 
-  /** Starts it, also again after `end`, and waits until it listens. */
+  /** Starts rsyslog, and waits until it is listening. You can call this again after `end`. */
   async start(): Promise<this> {
     const started = startRsyslogd(this.directory)
     this.#process = started
@@ -88,14 +91,19 @@ export class Rsyslog implements AsyncDisposable {
   }
 }
 
-/** Runs `rsyslog.conf` of a directory. The program is a copy, because Ubuntu's AppArmor keeps the original out of there. */
+/**
+ * Starts rsyslogd with the `rsyslog.conf` in a directory. It runs a copy of the program, because
+ * Ubuntu's AppArmor profile denies the original access to that directory.
+ */
 export function startRsyslogd(directory: string): TestProcess {
   const program = join(directory, 'rsyslogd')
   copyFileSync(programPath('rsyslogd'), program)
   return new TestProcess([program, '-n', '-iNONE', '-f', join(directory, 'rsyslog.conf')])
 }
 
-/** Looks into the kernel's table. A connection would make rsyslog log a broken session. */
+/**
+ * Checks the kernel's socket table, because a test connection would make rsyslog log a broken session.
+ */
 function listens(ip: string, port: number): boolean {
   const hex = Buffer.from(ip.split('.').map(Number).reverse()).toString('hex')
   const entry = `${hex}:${port.toString(16).padStart(4, '0')} 00000000:0000 0A`.toUpperCase()

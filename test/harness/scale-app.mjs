@@ -1,11 +1,13 @@
 /**
- * An application that has worker slots, and that can hang. It dies at once on SIGTERM.
+ * An application that has a limited number of workers, and can be made to hang. Unless it is hung, it
+ * exits immediately on SIGTERM.
  *
- * Each request needs a worker, also a health check, and holds it for `?work=MS`. After SIGUSR2, the process answers
- * nothing for good, as in a deadlock. It still reads its requests, to write their ids into the ledger.
+ * Every request, including a health check, occupies a worker for the time given by `?work=MS`. After
+ * SIGUSR2, the process never responds again, as in a deadlock. It still reads requests, so that it can
+ * write their IDs to the ledger.
  *
- * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts,
- * and `SCALE_APP_ENV` of scale-tier.ts.
+ * Environment variables: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER`, as for
+ * src/sandbox/drivers/apps/webapp/main.ts, and those in `SCALE_APP_ENV` (scale-tier.ts).
  */
 import { openSync, writeSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -13,13 +15,14 @@ import { WebSocketServer } from 'ws'
 
 const { HOST, PORT, SERVER_NAME, SERVER_LEDGER, WORKERS, HELD, HUNG_TITLE } = process.env
 const ledger = openSync(SERVER_LEDGER, 'a')
-/** The requests without a response, and those of the open WebSockets. */
+/** The requests that are waiting for a response, and the upgrade requests of open WebSockets. */
 const open = new Set()
 const waiting = []
 let idleWorkers = Number(WORKERS)
 let isHung = false
 
-// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+// The long timeout leaves it to the load balancer to close idle connections. If the server closed one,
+// a request might already be on its way over that connection.
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
   if (isHung) return recordHeld(request)
   open.add(request)
@@ -49,7 +52,7 @@ process.on('SIGUSR2', () => {
   isHung = true
   for (const request of open) recordHeld(request)
   process.title = HUNG_TITLE
-  process.on('SIGTERM', () => {}) // only SIGKILL ends a process that hangs
+  process.on('SIGTERM', () => {}) // Only SIGKILL can stop a hung process.
 })
 
 function withWorker(workMs, answer) {

@@ -1,12 +1,12 @@
-/** Machines that share the replicas of one service. */
+/** A test tier in which the replicas of one service are spread over several machines. */
 import { randomBytes } from 'node:crypto'
 import { HostEngines } from './host-engines.ts'
 import { type Machine, MachineTier } from './machine-tier.ts'
 import { Machines } from './machines.ts'
 
-/** The requests that one replica of `SCALE_APP` can work on at once. */
+/** The number of requests that one replica of `SCALE_APP` can handle concurrently. */
 export const WORKERS = 4
-/** Begins a ledger line with the id of a request that a hung replica holds. */
+/** The prefix of a ledger line that records the ID of a request that is stuck in a hung replica. */
 const HELD = 'held:'
 /** The name of a hung replica in the process table. */
 const HUNG_TITLE = 'hung-replica'
@@ -16,21 +16,21 @@ export const SCALE_APP_ENV = { WORKERS: String(WORKERS), HELD, HUNG_TITLE }
 export interface ScaleTierConfig {
   /** The number of hosts that have the service `web`. */
   readonly hosts: number
-  /** The setting `scale` of the service. */
+  /** The service's `scale` setting. */
   readonly scale: number | object
-  /** Each host has a Docker engine, and the replicas are containers. */
+  /** Runs Docker on each host, and the replicas as containers. */
   readonly containers?: boolean
-  /** Each host is a balancer, too. Default: the balancer `lb` has a machine of its own. */
+  /** Makes every host a load balancer too. By default, the load balancer `lb` has its own machine. */
   readonly hostsBalance?: boolean
   /** The application. Default: the sample application. */
   readonly webapp?: string
-  /** More variables for the application. */
+  /** Extra environment variables for the application. */
   readonly env?: Readonly<Record<string, string>>
   /** More settings for the pool `web`. */
   readonly pool?: object
 }
 
-/** Real agents with a cluster key, and real HAProxy. Needs root. */
+/** Runs real agents with a cluster key, and real HAProxy. Requires root. */
 export class ScaleTier extends MachineTier {
   /** The machines that have the service: `host-1`, `host-2` … */
   readonly hosts: Machine[] = []
@@ -61,12 +61,15 @@ export class ScaleTier extends MachineTier {
     return `http://${this.machines.network.siteIpOf(host)}:${this.ports.site}/`
   }
 
-  /** Counts the processes of the application on a machine, in containers or not. A hung one does not count. Asks no agent. */
+  /**
+   * Counts the application's processes on a machine, including those in containers but not hung ones.
+   * This reads the process table rather than asking an agent.
+   */
   replicasOn(machine: Machine): number {
     return this.#pidsOn(machine, this.node, this.webapp).length
   }
 
-  /** Lets one replica of a machine hang. Needs `SCALE_APP`. */
+  /** Makes one replica on a machine hang. The application must be `SCALE_APP`. */
   async hangReplica(machine: Machine): Promise<void> {
     const [pid] = this.#pidsOn(machine, this.node, this.webapp)
     if (pid === undefined) throw new Error(`${machine.name} has no replica`)
@@ -77,12 +80,17 @@ export class ScaleTier extends MachineTier {
     return this.#pidsOn(machine, HUNG_TITLE).length > 0
   }
 
-  /** The ids of the requests and WebSockets that hung replicas have held, by their own account. */
+  /**
+   * Returns the IDs of the requests and WebSockets that got stuck in hung replicas, as recorded in the
+   * replicas' ledgers.
+   */
   held(): string[] {
     return this.executed().flatMap(line => (line.startsWith(HELD) ? line.slice(HELD.length) : []))
   }
 
-  /** Asks a machine's Docker engine how many containers run. Undefined without an engine. */
+  /**
+   * Returns the number of containers running on a machine, or undefined if the tier doesn't use Docker.
+   */
   async containersOn({ host }: Machine): Promise<number | undefined> {
     return await this.#engines?.containers(host)
   }
@@ -148,7 +156,10 @@ export class ScaleTier extends MachineTier {
   }
 }
 
-/** The first machine is a balancer, and the last ones have the service. */
+/**
+ * Returns the host numbers. Host 1 is always a load balancer, and the last `hosts` machines run the
+ * service.
+ */
 function numbersOf({ hosts, hostsBalance }: ScaleTierConfig): number[] {
   return Array.from({ length: hostsBalance === true ? hosts : hosts + 1 }, (_, index) => index + 1)
 }

@@ -9,7 +9,10 @@ const HOST = 100
 const PORT = 9200
 const PAGE_SIZE = 10_000
 const JAVA_OPTIONS = '-Xms384m -Xmx384m -XX:TieredStopAtLevel=1 -XX:+UseSerialGC -Xverify:none'
-/** Both servers refuse to run as root. In a user namespace they have another id, and can still use our files. */
+/**
+ * Both servers refuse to run as root. In a user namespace they get another user ID, but can still
+ * access the test's files.
+ */
 const NOT_AS_ROOT = ['unshare', '--user', '--map-user=65534', '--map-group=65534']
 
 export interface Hit<T> {
@@ -28,7 +31,7 @@ export abstract class SearchServer {
   readonly #program: string
   #process: TestProcess | undefined
 
-  /** @param program its name in `bin/` */
+  /** @param program The name of the server's executable in `bin/`. */
   protected constructor(tier: Tier, program: string) {
     this.tier = tier
     this.home = join(tier.directory, program)
@@ -36,7 +39,7 @@ export abstract class SearchServer {
     this.#program = program
   }
 
-  /** Starts the server with the data that it has. */
+  /** Starts the server, keeping any existing data. */
   async startAgain(): Promise<void> {
     const options = join(this.home, 'config/jvm.options')
     writeFileSync(options, readFileSync(options, 'utf8').replaceAll(/^.*(gc\.log|G1).*$/gm, ''))
@@ -62,7 +65,11 @@ export abstract class SearchServer {
     await this.#process?.exited
   }
 
-  /** @param path without the first slash. @throws if the status is not 2xx */
+  /**
+   * Calls the REST API.
+   * @param path The path without its leading slash.
+   * @throws If the status is not 2xx.
+   */
   async api<T = unknown>(method: string, path: string, body?: object): Promise<T> {
     const response = await fetch(`${this.url}/${path}`, {
       method,
@@ -79,7 +86,7 @@ export abstract class SearchServer {
     return (await this.api<{ count: number }>('POST', `${index}/_count`, { query })).count
   }
 
-  /** Returns all records that match, in no order. */
+  /** Returns all matching documents, in no particular order. */
   async search<T = { message: string }>(
     index: string,
     query: object = { match_all: {} },

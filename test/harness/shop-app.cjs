@@ -1,8 +1,9 @@
 /**
- * The application that tests deploy. The file `version` beside it says how it behaves. A version that has
- * `crash` does not start, and one that has `errors` answers 500 to all but its readiness check. With
- * `bad-cart`, only `/cart` does. `/broken` fails in all versions.
- * The worker of a version that has `badjobs` crashes after 4 s, as one does that first loads a framework. With `latejobs`, it takes 8 s.
+ * The application that the tests deploy. Words in the file `version` next to it change its behavior:
+ * - `crash`: it doesn't start.
+ * - `errors`: it responds with 500 to everything except its readiness check.
+ * - `bad-cart`: only `/cart` responds with 500. (`/broken` fails in every version.)
+ * - `badjobs`, `latejobs`: its worker crashes after 4 s or 8 s, as if it had first loaded a framework.
  *
  *   node app.js build      writes a script with the version in its name
  *   node app.js migrate    notes the version in the file MIGRATIONS

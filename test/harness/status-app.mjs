@@ -1,5 +1,6 @@
-// The application of status-site.ts. The file `FAULT` names the fault that it has at the moment.
-// The backup server is also the pager: it writes the messages of `notify` into the file `PAGER`.
+// The application for status-site.ts. The file at `FAULT` contains the fault to simulate, if any. The
+// fallback server also acts as the pager, and appends the messages from `notify` to the file at
+// `PAGER`.
 import { appendFileSync, readFileSync } from 'node:fs'
 import { createServer } from 'node:http'
 import { json } from 'node:stream/consumers'

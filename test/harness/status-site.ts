@@ -1,6 +1,7 @@
 /**
- * The site of test/slow/status.test.ts: the balancers lb-1 and lb-2, each with its own address and its own load.
- * Pool `web` has three servers and the backup server `fallback`. The small pool `blog` runs on web-1.
+ * The site for test/slow/status.test.ts. It has two load balancers, lb-1 and lb-2, each with its own IP
+ * address and its own traffic. The pool `web` has three servers, plus `fallback`, which is an HAProxy
+ * `backup` server. The small pool `blog` runs on web-1.
  */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -12,13 +13,13 @@ import { linesOf } from './tier.ts'
 import { eventually } from './wait.ts'
 import { type LoadGenerator, startLoad } from '../../src/load/index.ts'
 
-/** The name of the backup server. */
+/** The name of the fallback server, which HAProxy uses only when all other servers are down. */
 export const BACKUP = 'fallback'
 
 const APP = join(import.meta.dirname, 'status-app.mjs')
 const SERVER_HOSTS = [11, 12, 13]
 const BACKUP_HOST = 14
-/** The port of each pool's frontend and servers, and its requests a second on each balancer. */
+/** Each pool's frontend port, server port, and requests per second on each load balancer. */
 const POOLS = {
   web: { frontend: 8080, port: 3000, rate: 15 },
   blog: { frontend: 8081, port: 3001, rate: 1 },
@@ -29,7 +30,7 @@ const RECOVERY_MS_MAX = 120_000
 
 export class Site implements AsyncDisposable {
   readonly tier: AddressTier
-  /** The requests of the loads that have ended, with the server that answered. */
+  /** The generated requests that have finished, each with the server that responded. */
   readonly requests: { readonly pool: string; readonly server: string | undefined }[] = []
   readonly #loads: LoadGenerator[] = []
 
@@ -58,7 +59,10 @@ export class Site implements AsyncDisposable {
     await processes.exec('sh', '-c', `kill -s ${signal} ${pids.join(' ')}; true`)
   }
 
-  /** Kills the agent of a balancer. @returns a function that brings it back */
+  /**
+   * Kills a load balancer's agent.
+   * @returns A function that restarts the agent.
+   */
   async killAgent(balancer: Machine): Promise<() => Promise<void>> {
     await this.tier.kill(balancer, 'agent')
     return async () => {
@@ -72,7 +76,10 @@ export class Site implements AsyncDisposable {
     }
   }
 
-  /** Returns what `muster status` says now. It has no summary if the agent does not answer. */
+  /**
+   * Returns what `muster status` currently reports. The summary is missing if the agent doesn't
+   * respond.
+   */
   async summaryOn({ agent }: Machine): Promise<SummaryResponse> {
     const response = apiRequest(agent.socket, 'GET /v1/summary', {}, AbortSignal.timeout(ASK_MS_MAX))
     return await response.catch(() => ({ alerts: [] }))
@@ -86,14 +93,17 @@ export class Site implements AsyncDisposable {
       : { alerts: [] }
   }
 
-  /** Lists the messages of `notify`. Both balancers send to one pager, over the network. */
+  /**
+   * Returns the messages that `notify` has sent. Both load balancers send them over the network to the
+   * same pager.
+   */
   messages(): { readonly status: Status }[] {
     return linesOf(join(this.tier.directory, 'told')).map(
       line => JSON.parse(line) as { status: Status },
     )
   }
 
-  /** Waits until both balancers have all servers in traffic. */
+  /** Waits until both load balancers have all servers in rotation. */
   async untilWhole(): Promise<void> {
     for (const balancer of this.tier.balancers)
       await eventually(

@@ -1,4 +1,4 @@
-/** A real Swarm of two Docker engines. */
+/** A real Docker Swarm with one manager and one worker. */
 import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { EMPTY_IMAGE, HostEngines } from './host-engines.ts'
@@ -7,34 +7,37 @@ import type { Tier } from './tier.ts'
 
 export const MANAGER = 2
 export const WORKER = 3
-/** An overlay network that the swarm has from its start. */
+/** The overlay network that is created together with the swarm. */
 export const OVERLAY = 'site'
 const API_PORT = 2375
 
-/** A task has no name of its own that a test can choose, so it reads one from a file. */
+/** Reads the server name from a file, because a test can't choose the name of an individual task. */
 const NAMED = 'SERVER_NAME=$(cat "$0") exec "$@"'
 
-/** Opens host 1 for the balancer, a manager and a worker. Needs root. */
+/** Creates three hosts: host 1 for the load balancer, a manager and a worker. Requires root. */
 export const openSwarmHosts = () => Machines.open([1, MANAGER, WORKER], 'lan')
 
-/** Ends with its tier. The routing mesh works only if the kernel has IPVS, so nothing here uses it. */
+/**
+ * The swarm is stopped with its tier. Nothing here uses the routing mesh, because that only works if
+ * the kernel has IPVS.
+ */
 export class Swarm {
   readonly engines: HostEngines
   readonly #tier: Tier
 
-  /** @param tier on the hosts of `openSwarmHosts` */
+  /** @param tier A tier that runs on the hosts from `openSwarmHosts`. */
   constructor(tier: Tier) {
     this.#tier = tier
     this.engines = new HostEngines(tier)
     tier.scope.defer(() => this.engines[Symbol.dispose]())
   }
 
-  /** The address of an engine's API, as in `DOCKER_HOST`. */
+  /** Returns the address of a host's Docker API, in the format of `DOCKER_HOST`. */
   addressOf(host: number): string {
     return `tcp://${this.#tier.ip(host)}:${API_PORT}`
   }
 
-  /** @param flags and `env` are for the manager's `dockerd` */
+  /** Starts the swarm. `flags` and `env` apply only to the manager's `dockerd`. */
   async start(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     this.nameNextTasks('task')
     await Promise.all([this.#startManager(flags, env), this.#startEngine(WORKER)])
@@ -42,14 +45,21 @@ export class Swarm {
     await this.engines.docker(WORKER, 'swarm', 'join', '--token', token, this.#tier.ip(MANAGER))
   }
 
-  /** Starts the killed manager as a new swarm. The worker is not in it, and its tasks go on. */
+  /**
+   * Restarts the killed manager as a new, empty swarm. The worker isn't part of the new swarm, and its
+   * tasks keep running.
+   */
   async startEmpty(): Promise<void> {
-    await this.#tier.signal(-1, 'KILL', MANAGER).catch(() => undefined) // its containerd
+    // Kill the manager's remaining processes, such as containerd.
+    await this.#tier.signal(-1, 'KILL', MANAGER).catch(() => undefined)
     rmSync(dirname(this.engines.socketOf(MANAGER)), { recursive: true })
     await this.#startManager()
   }
 
-  /** Runs the command `docker` for the manager. @param words are split at spaces. @returns its output */
+  /**
+   * Runs a `docker` command on the manager, and returns its output.
+   * @param words Arguments, which are split at spaces.
+   */
   async docker(words: string, ...more: string[]): Promise<string> {
     return (await this.engines.docker(MANAGER, ...words.split(' '), ...more)).trim()
   }
@@ -58,7 +68,11 @@ export class Swarm {
     return (await this.engines.docker(host, 'info', '--format={{.Swarm.NodeID}}')).trim()
   }
 
-  /** Creates a service that runs `tier.webapp`. `Tier.executed` has its POSTs. @param options of `docker service create` */
+  /**
+   * Creates a service that runs `tier.webapp`. `Tier.executed` lists the POST requests that it
+   * executes.
+   * @param options Extra options for `docker service create`.
+   */
   async createService(name: string, ...options: string[]): Promise<void> {
     const { directory, node, webapp, ports } = this.#tier
     const env = {
@@ -78,7 +92,7 @@ export class Swarm {
     )
   }
 
-  /** The tasks that start from now on answer with this name. */
+  /** Sets the server name that tasks started from now on put in their responses. */
   nameNextTasks(name: string): void {
     writeFileSync(this.#nameFile, name)
   }
@@ -89,14 +103,17 @@ export class Swarm {
 
   async #startManager(flags: readonly string[] = [], env: Record<string, string> = {}): Promise<void> {
     await this.#startEngine(MANAGER, flags, env)
-    // The LAN of the tier is in the default range of overlay networks.
+    // Use another address pool, because the default range for overlay networks includes the tier's LAN.
     await this.docker(
       `swarm init --advertise-addr=${this.#tier.ip(MANAGER)} --default-addr-pool=10.99.0.0/16`,
     )
     await this.docker(`network create --driver=overlay --attachable ${OVERLAY}`)
   }
 
-  /** Without `--tls=false`, an engine with an open port waits 15 s, so that people read its warning. */
+  /**
+   * Unless it gets `--tls=false`, a `dockerd` that listens on TCP without TLS pauses for 15 s at
+   * startup, so that people notice its warning.
+   */
   async #startEngine(host: number, flags: readonly string[] = [], env = {}): Promise<void> {
     const tls = flags.includes('--tlsverify') ? [] : ['--tls=false']
     await this.engines.start(host, [`--host=${this.addressOf(host)}`, ...tls, ...flags], env)

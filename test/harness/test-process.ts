@@ -1,18 +1,18 @@
-/** Real programs as processes of a test or benchmark. */
+/** Runs real programs as child processes of a test or benchmark. */
 import { existsSync, readFileSync, statSync } from 'node:fs'
 import { ChildProgram } from '../../src/sandbox/index.ts'
 import { eventually, PermanentError } from './wait.ts'
 
 /** Without a log file, this many characters of output are kept. */
 const OUTPUT_MAX = 100_000
-/** An error shows this many of the last characters. */
+/** Error messages include this many characters from the end of the output. */
 const SHOWN_MAX = 4_000
 
 /** A child process whose output a test can read and wait for. */
 export class TestProcess extends ChildProgram {
   /**
-   * The log file that gets the output, and its size at the start. Undefined: this process reads
-   * the output.
+   * The log file that receives the output, and its size when the process started. If this is undefined,
+   * the output is read through pipes instead.
    */
   readonly #log: { readonly path: string; readonly from: number } | undefined
   #heard = ''
@@ -34,7 +34,10 @@ export class TestProcess extends ChildProgram {
       : readFileSync(this.#log.path).toString('utf8', this.#log.from)
   }
 
-  /** Waits until the output has this text. @returns the output. @throws at once if the process ends without it */
+  /**
+   * Waits until the output contains this text or pattern, and returns the output.
+   * @throws As soon as the process exits without having printed it.
+   */
   async untilOutput(wanted: string | RegExp): Promise<string> {
     const isIn = (output: string) =>
       typeof wanted === 'string' ? output.includes(wanted) : wanted.test(output)
@@ -50,7 +53,10 @@ export class TestProcess extends ChildProgram {
     return output
   }
 
-  /** @throws PermanentError if the process has ended with an error of its own. A signal is the work of a test */
+  /**
+   * @throws PermanentError if the process exited with an error. Being killed by a signal doesn't count,
+   *   because tests send signals on purpose.
+   */
   assertNotFailed(name: string): void {
     const status = this.child.exitCode ?? 0
     if (this.#hasEnded && status > 0 && status < 128)

@@ -1,7 +1,7 @@
 /**
- * The test harness: real programs on the hosts of one machine. These are Muster and Serf agents,
- * HAProxy, and web servers. The hosts are loopback addresses (`namespaces.ts`), or network
- * namespaces with cables between them (`machines.ts`).
+ * The test harness, which runs real programs on several simulated hosts on one machine: Muster and Serf
+ * agents, HAProxy and web servers. The hosts are either loopback addresses (`namespaces.ts`), or
+ * network namespaces with virtual links between them (`machines.ts`).
  */
 import { execFile } from 'node:child_process'
 import {
@@ -32,54 +32,63 @@ export { PORTS }
 
 const run = promisify(execFile)
 /**
- * A shell script that writes its pid in the namespace to a file, and then replaces itself with
- * the command.
+ * A shell script that writes its PID, as seen inside the namespace, to a file, and then replaces itself
+ * with the command.
  */
 const WITH_PID = 'echo $$ > "$0.new" && mv "$0.new" "$0" && exec "$@"'
 
 /**
- * A health check that a server passes even on a busy machine. For tests in which no server
- * hangs.
+ * A health check whose timeout is long enough for a server to pass even on a busy machine. Use it in
+ * tests in which no server hangs.
  */
 export const LONG_TIMEOUT_CHECK = { http: '/', timeout: '10s' }
 
-/** The cluster key of the agents of `Tier.open`. */
+/** The cluster key that agents use in a tier created by `Tier.open`. */
 export const CLUSTER_KEY = Buffer.alloc(32, 46).toString('base64')
 
-/** An agent whose configuration is a file, as `muster agent --config-file` reads it. */
+/** A Muster agent that was started with `muster agent --config-file`. */
 export interface TierAgent extends ClusterAgent {
   readonly tier: Tier
   readonly directory: string
   /** The unix socket of the agent's API. */
   readonly socket: string
-  /** @throws while the agent cannot be reached. A `PermanentError` if it has failed */
+  /**
+   * @throws If the agent can't be reached. The error is a `PermanentError` if the agent exited with an
+   *   error.
+   */
   status(): Promise<AgentStatus>
 }
 
-/** Owns the processes, hosts and files of a test, demo or benchmark. All of them end with the tier. */
+/**
+ * Owns the processes, hosts and files of a test, demo or benchmark. Disposing of the tier stops or
+ * removes all of them.
+ */
 export class Tier implements AsyncDisposable {
   readonly directory: string
   readonly ports: Ports
-  /** The newest agent of each name that `launch` has started. */
+  /** The agents that `launch` has started, by name. Only the latest agent with each name is kept. */
   readonly agents = new Map<string, ClusterAgent>()
-  /** Flags that `launch` gives to each agent. */
+  /** Flags that `launch` passes to every agent. */
   flags: readonly string[] = []
-  /** The cluster key of the next agents, unless they name their own. Undefined: they have none. */
+  /**
+   * The cluster key for agents started from now on, unless they specify their own. If this is
+   * undefined, they have no key.
+   */
   defaultKey: string | undefined
-  /** The Node that runs the next agents. */
+  /** The Node executable for agents started from now on. */
   node = process.execPath
-  /** The `bin/muster` that starts the next agents. */
+  /** The `bin/muster` for agents started from now on. */
   program = MUSTER
-  /** The application of the next servers. */
+  /** The application for servers started from now on. */
   webapp = WEBAPP
-  /** Ends with the tier, after its hosts. */
+  /** A scope for extra cleanup. It is disposed of with the tier, after the hosts. */
   readonly scope = new Scope()
   readonly #hosts: TierHosts
   readonly #processes: TestProcess[] = []
-  /** The newest process of each name that `run` has started. */
+  /** The processes that `run` has started, by name. Only the latest process with each name is kept. */
   readonly #named = new Map<string, { readonly process: TestProcess; readonly host: number }>()
 
-  /** @param hosts end with the tier */
+  /** @param hosts The hosts to run on, which are disposed of with the tier. */
   constructor(hosts: TierHosts, ports = PORTS, directory = mkdtempSync(join(tmpdir(), 'tier-'))) {
     this.#hosts = hosts
     this.ports = ports
@@ -87,8 +96,9 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Opens a tier for a test. Its agents have a cluster key. Its servers have no sessions, unless `webapp` is set to `WEBAPP`.
-   * @param hosts end with the tier. Default: loopback addresses
+   * Opens a tier for a test. Its agents use `CLUSTER_KEY`. Its servers don't support sessions, unless
+   * you set `webapp` to `WEBAPP`.
+   * @param hosts The hosts to run on, which are disposed of with the tier. Default: loopback addresses.
    */
   static async open(hosts?: TierHosts): Promise<Tier> {
     const tier = new Tier(hosts ?? (await openLoopback()))
@@ -98,8 +108,9 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Opens a tier for agents without services, whose processes the test signals directly.
-   * @param flags for each agent
+   * Opens a tier without a PID namespace, so that the test can signal the agents directly. Use it only
+   * for agents that have no services.
+   * @param flags Flags for every agent.
    */
   static ofAgents(...flags: string[]): Tier {
     const tier = new Tier(bareLoopback())
@@ -135,7 +146,7 @@ export class Tier implements AsyncDisposable {
     return started
   }
 
-  /** Does what `spawn` does, and gives the process a name by which `signal` finds it. */
+  /** Like `spawn`, but also gives the process a name that you can pass to `signal`. */
   run(
     name: string,
     command: readonly string[],
@@ -149,12 +160,15 @@ export class Tier implements AsyncDisposable {
     return started
   }
 
-  /** @throws PermanentError if the newest process of this name has failed */
+  /** @throws PermanentError if the latest process with this name exited with an error. */
   assertNotFailed(name: string): void {
     this.#named.get(name)?.process.assertNotFailed(name)
   }
 
-  /** Runs a command to its end. @returns its output. @throws when it fails */
+  /**
+   * Runs a command on host 1, waits for it to exit, and returns its output.
+   * @throws If the command fails.
+   */
   async exec(...command: string[]): Promise<string> {
     const started = this.run(`command-${this.#processes.length}`, command)
     const exitCode = await started.exited
@@ -164,14 +178,17 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Runs a command of `muster` for an agent, as its operator would. @returns its output. @throws
-   * when it fails
+   * Runs a `muster` command against an agent, as an operator would, and returns its output.
+   * @throws If the command fails.
    */
   ask(agent: TierAgent, ...args: string[]): Promise<string> {
     return this.exec(process.execPath, MUSTER, ...args, '--socket', agent.socket)
   }
 
-  /** Sends a signal to a process that `run` has started, or to a pid of the host's namespace. */
+  /**
+   * Sends a signal to a process, given either the name that was passed to `run` or a PID in the host's
+   * namespace.
+   */
   async signal(
     target: string | number,
     signal: string,
@@ -189,8 +206,8 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Starts an agent that has only flags and no file, and does not wait for it.
-   * @param given for Serf, `withRetryJoin` replaces `-join=…`
+   * Starts an agent that is configured by flags instead of a file, without waiting for it to be ready.
+   * @param given Extra flags. For a Serf agent, `-join=…` is replaced as described at `withRetryJoin`.
    */
   launch(
     kind: AgentKind,
@@ -214,7 +231,7 @@ export class Tier implements AsyncDisposable {
     return agent
   }
 
-  /** Launches an agent on a loopback address, and waits until it answers by RPC. */
+  /** Launches an agent on a loopback address, and waits until it responds to RPC requests. */
   async start(
     kind: AgentKind,
     name: string,
@@ -229,7 +246,7 @@ export class Tier implements AsyncDisposable {
     return agent
   }
 
-  /** Launches a real `serf agent` on any kind of host, and waits until it says that it runs. */
+  /** Launches a real `serf agent` on any kind of host, and waits until it logs that it is running. */
   async serf(
     name: string,
     host: number,
@@ -242,14 +259,15 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * Flags that make a Serf agent join host 1. In the quick profile host 1 has one second to
-   * answer. With `-join`, a late response would end the agent.
+   * Returns flags that make a Serf agent join host 1. They use `-retry-join`, because the `local`
+   * profile gives host 1 only one second to respond, and with `-join` a late response would make the
+   * agent exit.
    */
   joinQuickly(): string[] {
     return ['-profile=local', `-retry-join=${this.gossip(1)}`, '-retry-interval=1s']
   }
 
-  /** Starts `muster agent` on a host. Its directories stay from one start to the next. */
+  /** Starts `muster agent` on a host. The agent's directories are kept across restarts. */
   muster(
     name: string,
     host: number,
@@ -271,11 +289,12 @@ export class Tier implements AsyncDisposable {
       run_dir: join(directory, 'r'),
       api: { socket: join(directory, 'a.sock'), ...config.api },
     }
-    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(whole, undefined, 2)) // JSON is YAML
+    // JSON is valid YAML.
+    writeFileSync(join(directory, 'muster.yaml'), JSON.stringify(whole, undefined, 2))
     return this.startAgain(name, host, env)
   }
 
-  /** Starts `muster agent` again with the configuration file that it has. */
+  /** Restarts `muster agent` with its existing configuration file. */
   startAgain(name: string, host: number, env: Record<string, string> = {}): TierAgent {
     const directory = join(this.directory, name)
     const socket = join(directory, 'a.sock')
@@ -297,7 +316,10 @@ export class Tier implements AsyncDisposable {
     }
   }
 
-  /** Starts the balancer `lb` on host 1, with pool `web`. @param check of the pool */
+  /**
+   * Starts the load balancer `lb` on host 1, with the pool `web`.
+   * @param check The pool's health check.
+   */
   balancer(
     cluster: object = {},
     more: MusterConfig = {},
@@ -326,7 +348,7 @@ export class Tier implements AsyncDisposable {
     return this.muster(name, host, { ...config, cluster, services: this.services(name, host, restart) })
   }
 
-  /** The section `services` for the sample application in pool `web`. */
+  /** Returns a `services` section that runs the sample application in the pool `web`. */
   services(name: string, host: number, restart: object = {}): object {
     const command = [process.execPath, this.webapp]
     const env = this.webEnv(name, host)
@@ -334,7 +356,8 @@ export class Tier implements AsyncDisposable {
   }
 
   /**
-   * The ids of all POSTs that the sample applications have executed, once for each execution.
+   * Returns the IDs of all POST requests that the sample applications have executed. An ID appears once
+   * for each time that its request was executed.
    */
   executed(): string[] {
     return readdirSync(this.directory)
@@ -343,7 +366,8 @@ export class Tier implements AsyncDisposable {
   }
 
   async [Symbol.asyncDispose](): Promise<void> {
-    await Promise.all(this.#processes.map(started => started.killAndWait('SIGKILL'))) // SIGKILL also ends processes that were stopped
+    // SIGKILL also works on suspended processes.
+    await Promise.all(this.#processes.map(started => started.killAndWait('SIGKILL')))
     await this.#hosts[Symbol.asyncDispose]()
     await this.scope[Symbol.asyncDispose]()
     rmSync(this.directory, { recursive: true, force: true })
@@ -362,8 +386,8 @@ export class Tier implements AsyncDisposable {
 }
 
 /**
- * Replaces `-join=…` by `-retry-join=…`. With `-join`, a Serf agent ends if the first response is
- * late. In the quick profile the limit is one second, and a busy machine needs longer.
+ * Replaces `-join=…` with `-retry-join=…`, because with `-join` a Serf agent exits if the first
+ * response is late. The `local` profile allows only one second, which isn't enough on a busy machine.
  */
 function withRetryJoin(flags: readonly string[]): string[] {
   return flags.flatMap(flag =>
@@ -371,7 +395,7 @@ function withRetryJoin(flags: readonly string[]): string[] {
   )
 }
 
-/** The sections of a muster.yaml. */
+/** The sections of an agent's configuration. */
 export interface MusterConfig {
   readonly node?: object
   readonly cluster?: object
@@ -391,13 +415,13 @@ export interface MusterConfig {
   readonly stop_timeout?: string
 }
 
-/** The servers of pool `web` in the balancer's status. */
+/** Returns the servers in the pool `web`, according to the load balancer's status. */
 export async function poolOf(balancer: TierAgent): Promise<readonly ServerReport[]> {
   const { balancer: report } = await balancer.status()
   return report?.pools.find(pool => pool.name === 'web')?.servers ?? []
 }
 
-/** The names of the servers in pool `web` that take requests, sorted. */
+/** Returns the sorted names of the servers that are in rotation in the pool `web`. */
 export async function readyIn(balancer: TierAgent): Promise<string[]> {
   const servers = await poolOf(balancer)
   return servers
@@ -406,7 +430,10 @@ export async function readyIn(balancer: TierAgent): Promise<string[]> {
     .sort()
 }
 
-/** Waits until exactly these servers take requests. @param names sorted */
+/**
+ * Waits until exactly these servers are in rotation.
+ * @param names The servers' names, which must be sorted.
+ */
 export async function untilReady(balancer: TierAgent, names: readonly string[]): Promise<void> {
   const wait = eventually(
     () => readyIn(balancer),
@@ -421,7 +448,10 @@ export async function untilReady(balancer: TierAgent, names: readonly string[]):
   })
 }
 
-/** Sends GETs and POSTs to the site, 50 a second unless `config` says otherwise. */
+/**
+ * Starts sending GET and POST requests to the site, at 50 requests per second unless `config` sets
+ * another rate.
+ */
 export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): LoadGenerator {
   const usual = { url: tier.site, serverHeader: 'x-backend-name', echo: true }
   const rate = config.rates === undefined ? { ratePerSecond: 50 } : {}
@@ -429,8 +459,8 @@ export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): LoadGenera
 }
 
 /**
- * Ends the load and compares it with the ledgers of the servers. It prints the first failures,
- * so that a failed run says what users saw.
+ * Stops the load generator, and compares its requests with the servers' ledgers. If requests were lost,
+ * prints the first five and the last one, so that a failed run shows what users saw.
  */
 export async function verdictOn(tier: Tier, load: LoadGenerator): Promise<LoadStats> {
   await load.stop()
@@ -442,8 +472,8 @@ export async function verdictOn(tier: Tier, load: LoadGenerator): Promise<LoadSt
 }
 
 /**
- * Sends one GET on a new connection. @returns the name of the server that answered, or the
- * status if it was not 200
+ * Sends one GET request on a new connection.
+ * @returns The name of the server that responded, or the status if it wasn't 200.
  */
 export async function ask(url: string): Promise<string> {
   const { status, headers } = await get(url)
@@ -451,26 +481,29 @@ export async function ask(url: string): Promise<string> {
   return status === 200 && typeof name === 'string' ? name : `status ${status}`
 }
 
-/** The names of all servers that answer several requests in a row, sorted. */
+/** Sends several requests in a row, and returns the sorted names of the servers that responded. */
 export async function askMany(url: string, times = 12): Promise<string[]> {
   const names = new Set<string>()
   for (let i = 0; i < times; i++) names.add(await ask(url))
   return [...names].sort()
 }
 
-/** The lines of a file. Empty while the file does not exist. */
+/** Returns the non-empty lines of a file, or an empty list if the file doesn't exist. */
 export function linesOf(path: string): string[] {
   if (!existsSync(path)) return []
   return readFileSync(path, 'utf8').split('\n').filter(Boolean)
 }
 
-/** A classic template for port 8080 of host 1. @param more one more line of the backend */
+/**
+ * Returns a `classicTemplate` that listens on port 8080 of host 1.
+ * @param more An extra line for the backend.
+ */
 export function siteTemplate(tier: Tier, more = ''): string {
   const servers = '{{#each addresses}}  server {{host}} {{ip}}:3000 check\n{{/each}}\n'
   return classicTemplate({ bind: `${tier.ip(1)}:8080`, backends: `backend web\n  ${more}\n${servers}` })
 }
 
-/** Returns the sentences of the alerts in a status, also of the pending ones. */
+/** Returns the text of each alert in a status, including pending alerts. */
 export function sentencesIn({ alerts = [] }: AgentStatus): string[] {
   return alerts.map(alertText)
 }

@@ -1,9 +1,11 @@
 /**
- * An application for long connections. `/download?id=…&blocks=…` sends the blocks of `blocks.mjs`
- * slowly. `/upload` with the same parameters answers 200 if it gets them, and 422 otherwise. Other
- * paths answer with the id. WebSockets echo.
+ * An application for testing long-lived connections. `/download?id=…&blocks=…` slowly sends the blocks
+ * from `blocks.mjs`. `/upload` takes the same parameters, and responds with 200 if it receives exactly
+ * those blocks, or 422 otherwise. All other paths respond with the ID, and WebSocket messages are
+ * echoed.
  *
- * Environment: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER` as for src/sandbox/drivers/apps/webapp/main.ts.
+ * Environment variables: `HOST`, `PORT`, `SERVER_NAME` and `SERVER_LEDGER`, as for
+ * src/sandbox/drivers/apps/webapp/main.ts.
  */
 import { openSync, writeSync } from 'node:fs'
 import { createServer } from 'node:http'
@@ -14,7 +16,8 @@ import { BLOCK_BYTES, contentOf, sendSlowly } from './blocks.mjs'
 const { HOST, PORT, SERVER_NAME, SERVER_LEDGER } = process.env
 const ledger = openSync(SERVER_LEDGER, 'a')
 
-// Idle connections are the balancer's to close: one closed here could meet a request on its way.
+// The long timeout leaves it to the load balancer to close idle connections. If the server closed one,
+// a request might already be on its way over that connection.
 const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
   const { pathname, searchParams } = new URL(request.url ?? '/', 'http://app')
   const id = searchParams.get('id') ?? ''

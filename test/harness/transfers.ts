@@ -1,4 +1,4 @@
-/** Long connections whose content is checked: downloads, uploads and WebSockets. */
+/** Runs long downloads, uploads and WebSocket connections, and verifies their content. */
 import { once, setMaxListeners } from 'node:events'
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import { buffer } from 'node:stream/consumers'
@@ -10,22 +10,25 @@ import { withDeadline } from '../../src/sandbox/deadline.ts'
 export const TRANSFER_KINDS = ['download', 'upload', 'websocket'] as const
 export type TransferKind = (typeof TRANSFER_KINDS)[number]
 
-/** A transfer takes from half of this time to all of it. */
+/** Each transfer is planned to take a random time between half of this value and the full value. */
 export const TRANSFER_MS_MAX = 4000
-/** The number of open transfers of each kind. */
+/** The number of concurrent transfers of each kind. */
 const LANES = 4
 
-/** A transfer that has ended. The times are those of `systemClock`. */
+/** A transfer that has finished or failed. The times come from `systemClock`. */
 export interface Transfer {
   readonly id: string
   readonly kind: TransferKind
   readonly startedAtMs: number
   readonly endedAtMs: number
-  /** Why it is broken. Undefined: all bytes have arrived, and were right. */
+  /** Why the transfer failed, or undefined if all bytes arrived intact. */
   readonly error: string | undefined
 }
 
-/** Keeps some transfers of each kind open to a site of `transfer-app.mjs`. When one ends, the next one starts. */
+/**
+ * Keeps several transfers of each kind open to a site that runs `transfer-app.mjs`. Whenever a transfer
+ * ends, a new one starts.
+ */
 export class Transfers implements AsyncDisposable {
   readonly ended: Transfer[] = []
   readonly #site: string
@@ -35,7 +38,7 @@ export class Transfers implements AsyncDisposable {
   #isStopping = false
   #count = 0
 
-  /** @param timeoutMs a transfer that needs so much longer than planned is broken */
+  /** @param timeoutMs How much longer than planned a transfer may take before it counts as failed. */
   constructor(site: string, timeoutMs: number) {
     this.#site = site
     this.#timeoutMs = timeoutMs
@@ -46,8 +49,9 @@ export class Transfers implements AsyncDisposable {
   }
 
   /**
-   * Opens a WebSocket that never ends by itself. It is not listed in `ended`.
-   * @returns after its first echo. `broken` resolves with the time of its last echo
+   * Opens a WebSocket that stays open until it breaks, and resolves after the first echo. The WebSocket
+   * isn't listed in `ended`.
+   * @returns `broken`, which resolves with the time of the last echo once the WebSocket breaks.
    */
   async openEndless(): Promise<{ readonly broken: Promise<number> }> {
     const echoed = deferred<void>()
@@ -62,7 +66,7 @@ export class Transfers implements AsyncDisposable {
     return { broken: talk.catch(() => {}).then(() => lastEchoAtMs) }
   }
 
-  /** Starts no more transfers, and waits for the open ones. */
+  /** Stops starting new transfers, and waits for the open ones to finish. */
   async stop(): Promise<readonly Transfer[]> {
     this.#isStopping = true
     await Promise.all(this.#lanes)
@@ -93,7 +97,8 @@ export class Transfers implements AsyncDisposable {
       )
       if (signal.aborted) return
       this.ended.push({ id, kind, startedAtMs, endedAtMs: systemClock.nowMs(), error })
-      if (error !== undefined) await sleep(systemClock, BLOCK_MS) // a site that refuses must not cause a storm
+      // Pause after a failure, to avoid flooding a site that refuses connections.
+      if (error !== undefined) await sleep(systemClock, BLOCK_MS)
     }
   }
 }
@@ -122,7 +127,8 @@ async function upload(url: URL, id: string, blocks: number, signal: AbortSignal)
 
 /** @throws unless the status is 200 and the body is complete */
 async function bodyOf(outgoing: ClientRequest): Promise<Buffer> {
-  outgoing.on('error', () => {}) // after the headers, the response fails, too
+  // An error after the headers have arrived also makes the response fail, so it can be ignored here.
+  outgoing.on('error', () => {})
   const [response] = (await once(outgoing, 'response')) as [IncomingMessage]
   const body = await buffer(response)
   if (response.statusCode !== 200) throw new Error(`status ${response.statusCode}`)

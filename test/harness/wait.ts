@@ -1,17 +1,20 @@
-/** The one way in which tests wait: for a condition, never for a time. */
+/** Helpers for waiting in tests. Tests always wait for a condition, never for a fixed time. */
 import { setTimeout as pause } from 'node:timers/promises'
 
-/** Time limit for waiting. Only a broken program needs longer, even on a busy machine. */
+/** The default timeout for waiting. Even on a busy machine, only a broken program takes longer. */
 export const BROKEN_MS = 120_000
 
-/** Ends a wait at once, because it cannot succeed any more. For example, the program that it asks has failed. */
+/**
+ * Aborts a wait that can no longer succeed, for example because the program being polled has failed.
+ */
 export class PermanentError extends Error {}
 
 /**
- * Repeats `ask` until its response is good.
- * @param pauseMs between two questions. Default: 100 to 500 ms, longer after a slow response. Give it
- * if the test checks every response
- * @throws after `withinMs`, with the last response. At once if `ask` throws a `PermanentError`
+ * Calls `ask` repeatedly until `isGood` accepts its response.
+ * @param pauseMs The pause between attempts. By default it is 100 to 500 ms, and is longer after a slow
+ *   response. Set it if the test checks every response.
+ * @throws After `withinMs`, with the last response in the message, or immediately if `ask` throws a
+ *   `PermanentError`.
  */
 export async function eventually<T>(
   ask: () => Promise<T> | T,
@@ -33,7 +36,10 @@ export async function eventually<T>(
   }
 }
 
-/** Waits until a condition holds that is cheap to check. @param what names it in the error */
+/**
+ * Waits until a condition is true. The condition should be cheap, because it is checked every 20 ms.
+ * @param what Describes the condition in the error message.
+ */
 export async function until(
   isSo: () => boolean | Promise<boolean>,
   what = String(isSo),
@@ -44,8 +50,8 @@ export async function until(
 }
 
 /**
- * One status costs an agent 10 to 20 ms of CPU time. On a busy machine, ten questions a
- * second would take that time from the work that the test waits for.
+ * Polls less often when responses are slow. A status request costs an agent 10 to 20 ms of CPU time, so
+ * on a busy machine, ten requests per second would slow down the work that the test is waiting for.
  */
 function pauseAfter(responseMs: number): number {
   return Math.min(Math.max(100, 10 * responseMs), 500)

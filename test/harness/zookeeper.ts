@@ -1,4 +1,4 @@
-/** Debian's ZooKeeper on a host of a tier, and its own client. */
+/** Runs Debian's ZooKeeper on a host of a tier, and gives access to its command-line client. */
 import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { CertificateFiles } from './certificates.ts'
@@ -8,15 +8,18 @@ import { until } from './wait.ts'
 
 const CLIENT = '/usr/share/zookeeper/bin/zkCli.sh'
 const JARS = ['zookeeper', 'slf4j-simple', 'netty-codec'].map(name => `/usr/share/java/${name}.jar`)
-/** With these, Java starts in half of the time. */
+/** These flags halve Java's startup time. */
 const JAVA_FLAGS = ['-Xmx128m', '-XX:+UseSerialGC', '-XX:TieredStopAtLevel=1', '-XX:-UsePerfData']
 
 interface ZooKeeperOptions {
-  /** Default: 1. */
+  /** The host number. Default: 1. */
   readonly host?: number
-  /** The hosts of all members. */
+  /** The host numbers of all members of the ensemble. */
   readonly members?: readonly number[]
-  /** It then also speaks TLS at `tlsAddress`, and asks for a client certificate there. */
+  /**
+   * Makes ZooKeeper also accept TLS connections at `tlsAddress`, where it requires a client
+   * certificate.
+   */
   readonly tls?: CertificateFiles
 }
 
@@ -39,7 +42,10 @@ export class ZooKeeper {
     this.tlsAddress = `${tier.ip(this.#host)}:2281`
   }
 
-  /** Resolves when it serves clients. One of several members only listens by then. It ends with the tier. */
+  /**
+   * Resolves once a standalone server is serving clients. A member of an ensemble is only listening at
+   * that point. The server is stopped with the tier.
+   */
   static async start(tier: Tier, options: ZooKeeperOptions = {}): Promise<ZooKeeper> {
     if (!existsSync(CLIENT)) throw new Error('ZooKeeper is missing: apt-get install zookeeper')
     const zookeeper = new ZooKeeper(tier, options)
@@ -47,7 +53,7 @@ export class ZooKeeper {
     return zookeeper
   }
 
-  /** Runs commands in one session of `zkCli.sh`. @returns its output, with the errors of the commands */
+  /** Runs commands in one `zkCli.sh` session, and returns the output, including any error messages. */
   async cli(...lines: string[]): Promise<string> {
     const script = `printf '%s\\n' "$@" quit | JVMFLAGS='${JAVA_FLAGS.join(' ')}' ${CLIENT} -server "$0"`
     const client = this.#tier.spawn(['sh', '-c', script, this.address, ...lines], {}, this.#host)
@@ -61,7 +67,8 @@ export class ZooKeeper {
 
   async kill(): Promise<void> {
     await this.signal('KILL')
-    if (this.#process?.child.kill('SIGCONT')) await this.#process.exited // nsenter stops with its child
+    // nsenter stops itself when its child is stopped, so it has to be resumed before it can exit.
+    if (this.#process?.child.kill('SIGCONT')) await this.#process.exited
   }
 
   async startEmpty(): Promise<void> {
@@ -103,7 +110,7 @@ export class ZooKeeper {
       'serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory',
       `ssl.keyStore.location=${keyStore}`,
       `ssl.trustStore.location=${tls.ca_file}`,
-      'ssl.hostnameVerification=false', // clients come from 127.0.0.1
+      'ssl.hostnameVerification=false', // Clients connect from 127.0.0.1.
     ]
   }
 }

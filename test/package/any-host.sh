@@ -2,7 +2,8 @@
 # sh test/package/any-host.sh [cuts] [failover] [replace] [restore]        (npm run test:slow -- any-host)
 # sh test/package/any-host.sh -- COMMAND…
 #
-# Makes a network of public addresses with a certificate authority, and runs test/package/any-host.ts there. Needs to be root.
+# Creates a network with public IP addresses and a certificate authority, and runs test/package/any-host.ts in it.
+# Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 

@@ -1,4 +1,7 @@
-/** Two rented servers with only public addresses. Each is cut off, rebooted, reinstalled and lost. any-host.sh makes their network. */
+/**
+ * Tests a site on two rented servers that have only public IP addresses, while the hosts are
+ * disconnected, rebooted, reinstalled and destroyed. any-host.sh creates their network.
+ */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { once } from 'node:events'
@@ -19,14 +22,16 @@ import { FILES, sh } from '../booted/shell.ts'
 const OUTSIDE = '203.0.113.100'
 const SHOP = 'shop.example.org'
 const NOTES = 'notes.example.org'
-/** An alert is told after 10 s, and further ones a minute later. */
+/**
+ * Long enough to see extra notifications: the first alert is sent after 10 s, and more a minute later.
+ */
 const QUIET_MS = 75_000
 
 const [first, second, third] = [10, 11, 12].map(
   (number, index) => new Host(`host-${index + 1}`, number, { network: '203.0.113', disk: '4g' }),
 ) as [Host, Host, Host]
 const say = (line: string) => console.log(`\n[${Math.round(performance.now() / 1_000)} s] ${line}`)
-/** The messages of `notify` about alerts, and those about moves. */
+/** The messages that `notify` sent about alerts, and its messages about failovers. */
 const [messages, toldMoves]: [string[], string[]] = [[], []]
 const chat = createServer(
   (message, response) => void noteMessage(message).then(() => response.end()),
@@ -69,13 +74,14 @@ async function noteMessage(message: IncomingMessage): Promise<void> {
   ;(line.includes(' now go to ') ? toldMoves : messages).push(line)
 }
 
-/** The cuts in which a failover can do harm, or the hosts alone cannot see the outage. */
+/** Tests the network faults in which a failover can do harm, or the hosts can't see the outage. */
 async function cuts(): Promise<void> {
   await firstDeploy()
   await cutBesideData()
   await closeBackup()
   await blockTunnel()
-  for (const host of [first, second]) await destroy(host) // after three cuts, their servers count as flapping
+  // Discard the hosts, because after three network faults their servers count as flapping.
+  for (const host of [first, second]) await destroy(host)
 }
 
 async function cutBesideData(): Promise<void> {
@@ -141,7 +147,7 @@ async function blockTunnel(): Promise<void> {
   )
 }
 
-/** Waits until the status is ok, and `notify` has said so. */
+/** Waits until the status is ok, and `notify` has reported every alert as resolved. */
 async function untilWell(): Promise<void> {
   const isResolved = (host: Host) => host.sh(`! grep -qs severity /var/lib/muster/notified.json`)
   await eventually(
@@ -153,7 +159,9 @@ async function untilWell(): Promise<void> {
   messages.length = 0
 }
 
-/** Plays the provider's firewall in front of a host. */
+/**
+ * Simulates the hosting provider's firewall in front of a host. Pass `undefined` to remove the rule.
+ */
 async function setFirewall({ name }: Host, rule: string | undefined): Promise<void> {
   const table = `add table inet cloud; add chain inet cloud in { type filter hook input priority 0; }; add rule inet cloud in ${rule}`
   await sh(`ip netns exec ${name} nft '${rule === undefined ? 'delete table inet cloud' : table}'`)
@@ -172,7 +180,10 @@ async function replace(): Promise<void> {
   await loseOnlyBalancer()
 }
 
-/** README's file, with a hook and `notify`. The application is Perl, because the hosts reach no npm registry. */
+/**
+ * Writes the README's `muster.yaml`, plus a failover hook and `notify`. The application is written in
+ * Perl, because the hosts can't reach an npm registry.
+ */
 async function writeShop(more: object = {}): Promise<void> {
   await write(
     'shop',
@@ -206,7 +217,7 @@ async function write(name: string, web: object, more: object): Promise<void> {
     ...more,
   }
   writeFileSync(`${folder}/muster.yaml`, JSON.stringify(file))
-  await commit(name, '1').catch(() => undefined) // the file may be the same
+  await commit(name, '1').catch(() => undefined) // fails if nothing has changed
 }
 
 async function firstDeploy(): Promise<void> {
@@ -246,7 +257,7 @@ async function lookFromOutside(): Promise<void> {
   assert.deepEqual([...new Set(udp.match(/(?<=(0\.0\.0\.0|\*|\[::\]|203\S+):)\d+/g))], ['51820'])
 }
 
-/** @returns all that passes between the two hosts meanwhile */
+/** Returns all the traffic that passes between the two hosts while `act` runs. */
 async function capture(act: () => Promise<void>): Promise<string> {
   const tcpdump = spawn('tcpdump', [
     '-nAl',
@@ -327,7 +338,11 @@ async function rebootActiveHost(): Promise<void> {
   })
 }
 
-/** Lets a visitor send requests on new connections meanwhile. He keeps each address for its TTL. @returns the addresses in DNS, in order */
+/**
+ * Sends requests on new connections while `act` runs, and fails if any is lost. Like a real client, it
+ * caches each IP address for the DNS TTL.
+ * @returns the IP addresses that the domain resolved to, in order
+ */
 async function watch(act: () => Promise<void>, name = SHOP): Promise<string[]> {
   const ended = new AbortController()
   const acting = act().finally(() => ended.abort())
@@ -337,7 +352,7 @@ async function watch(act: () => Promise<void>, name = SHOP): Promise<string[]> {
   for (; !ended.signal.aborted; await pause(100), count++) {
     const ip = await activeIp(name)
     if (ip !== moves.at(-1)) moves.push(ip)
-    // The worst case: his resolver has asked just before the change.
+    // Assume the worst case: the client's resolver looked the domain up just before the record changed.
     if (ip === cached.ip || performance.now() > cached.untilMs)
       cached = { ip, untilMs: performance.now() + 60_000 }
     const response = await visit(name, cached.ip).catch(String)
@@ -388,7 +403,8 @@ async function loseOnlyBalancer(): Promise<void> {
     () => second.sh('! pgrep haproxy && ! ls /var/lib/muster/certificates'),
     () => true,
   )
-  // Now the plain host gets releases without the balancer's secrets.
+  // From now on, the host that is no longer a load balancer gets releases without the load balancer's
+  // secrets.
   for (const name of ['blog', 'wiki', 'shop']) await commit(name, '2').then(() => type(name, 'deploy'))
   assert.match(await type('shop', 'doctor'), /if 203.0.113.10 dies/)
 
@@ -415,13 +431,14 @@ async function loseOnlyBalancer(): Promise<void> {
   await eventually(() => second.sh('muster doctor'), Boolean)
 }
 
-/** Runs the example with PostgreSQL, and restores it on a new host. */
+/** Deploys the PostgreSQL example, and restores its data on a new host. */
 async function restore(): Promise<void> {
   say('an application with PostgreSQL and a backup')
   await sh(`sh test/package/deploy/make-image.sh postgresql >${FILES}/postgres.tar`)
   const setUp = async (host: Host) => {
     await host.setUp()
-    // No registry can be reached, and Docker's overlay cannot be on the machine's overlay.
+    // Import the image, because no registry is reachable. Docker's data goes on a tmpfs, because its
+    // overlay file system can't be stacked on the machine's own overlay.
     await host.sh(`mkdir /var/lib/docker; mount -t tmpfs tmpfs /var/lib/docker; apt-get install -qq -y --no-install-recommends docker.io
       docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/postgres.tar postgres:17`)
   }
@@ -435,7 +452,7 @@ async function restore(): Promise<void> {
       build: undefined,
       domains: ['http://shop.example.org'],
     }
-    // A second container on the database's host finds it by its name.
+    // A second container on the database's host reaches the database by its service name.
     const client = {
       image: db.image,
       hosts: [host.ip],
@@ -526,7 +543,7 @@ async function destroy(host: Host): Promise<void> {
   await forgetHostKey(host.ip)
 }
 
-/** Types a command on the laptop. @returns its output */
+/** Runs a `muster` command on the client machine, checks its exit status, and returns its output. */
 async function type(application: string, command: string | string[], wanted = 0): Promise<string> {
   const args = typeof command === 'string' ? command.split(' ') : command
   say(`${application}$ muster ${args.join(' ')}`)
@@ -552,7 +569,7 @@ async function hostsByRole(): Promise<[active: Host, other: Host]> {
   return (await activeIp()) === first.ip ? [first, second] : [second, first]
 }
 
-/** @returns the status and the body */
+/** Sends an HTTPS request, and returns the response's status code followed by its body. */
 function visit(name: string, ip: string): Promise<string> {
   const options = {
     host: ip,

@@ -1,8 +1,9 @@
 #!/bin/sh
 # sh test/package/applications.sh [express django rack grpc intruder]        (npm run test:slow -- applications)
 #
-# Sets up each program of test/package/applications on bare Debian 12 machines, by hand, and deploys a new version
-# under load. Fails if a request was lost, or ran twice. Then the application's user tries to get more rights. Needs to be root.
+# Sets up each program in test/package/applications by hand on bare Debian 12 machines, and deploys a new version under
+# load. Fails if a request was lost or executed twice. Finally, the application's user tries to escalate its privileges.
+# Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -16,7 +17,7 @@ fail() {
   say "$*" && exit 1
 }
 
-root_of() { echo "/proc/$(sh test/booted/host.sh pid "$1")/root"; } # root_of NAME: the files of a machine
+root_of() { echo "/proc/$(sh test/booted/host.sh pid "$1")/root"; } # root_of NAME: prints a machine's root directory
 
 init() { # init NAME COMMAND
   type_on "$1" "$2 --force && echo done"
@@ -37,7 +38,8 @@ new_site() { # new_site PROGRAM SERVERS BALANCER_YAML SERVER_YAML
   done
 }
 
-deploy() { # deploy KINDS VISITOR: the kinds of clients for `muster prove`, and the arguments of visitor.py
+# KINDS lists the kinds of client for `muster prove`, and VISITOR contains the arguments for visitor.py.
+deploy() { # deploy KINDS VISITOR
   for server in web-1 web-2; do "$on" $server 'printf 2 >/srv/app/version'; done
   first=$(root_of web-1)/srv/app/executed second=$(root_of web-2)/srv/app/executed
   prove="node bin/muster prove --url http://10.0.0.1/ --kinds $1 --rate 20 --ledger $first --ledger $second --"
@@ -58,7 +60,8 @@ try_express() {
   deploy $http,websocket 'http always'
   new_site express web-1 "$plain" "$(web_service 'node app.mjs' auto)"
   deploy $http,websocket 'http always'
-  # The only server must stop before its next version can have its port. That needs a moment without a slow request.
+  # With a fixed port, the only server must stop before its next version can start. That requires a moment when no slow
+  # request is open.
   new_site express web-1 "$plain" "$(web_service 'node app.mjs')"
   deploy $http 'http once'
 }
@@ -73,7 +76,7 @@ try_rack() {
   deploy $http 'http always'
 }
 
-try_grpc() { # `muster prove` does not speak gRPC, so all calls are the visitor's
+try_grpc() { # `muster prove` doesn't support gRPC, so visitor.py makes all the calls
   new_site grpc "$both" "$h2" "$(web_service 'python3 app.py')"
   deploy '' 'grpc always'
   new_site grpc web-1 "$h2" "$(web_service 'python3 app.py' auto)"
@@ -82,7 +85,8 @@ try_grpc() { # `muster prove` does not speak gRPC, so all calls are the visitor'
   deploy '' 'grpc once'
 }
 
-try_intruder() { # on a balancer that has TLS keys and runs the application, and on a server
+# Runs intruder.sh on a load balancer that has TLS keys and runs the application, and then on a web server.
+try_intruder() {
   start_authority
   new_site express web-1 "$(web_balancer '' example.org && web_service 'node app.mjs')" "$(web_service 'node app.mjs')"
   keys=$("$on" lb-1 "awk '/^  (encrypt|balancer_key):/ { print \$2 }' /etc/muster/muster.yaml")

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh test/package/backups.sh [STORY…]        (npm run test:slow -- backups)
 #
-# Makes a network, and runs test/package/backups.ts there. Needs to be root, and micromamba for PostgreSQL 17 and an S3 server.
+# Creates a network, and runs test/package/backups.ts in it. Requires root, and micromamba to install PostgreSQL 17 and
+# an S3 server.
 set -eu
 cd "$(dirname "$0")/../.."
 

@@ -1,4 +1,7 @@
-/** Backups, restores and moves on booted hosts, with real databases, under writes. Each story leaves a whole site for the next one. */
+/**
+ * Tests backups, restores and volume moves on booted hosts, while clients write to real databases. Each
+ * story (a scenario) leaves the site in working order for the next one.
+ */
 import assert from 'node:assert/strict'
 import { spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -78,7 +81,7 @@ async function destroyed(): Promise<void> {
   await forAll(backUp)
   await lose(host, () => host.destroy())
   assert.match(await wiki.type(await alertedCommand(wiki), 2), /MUST BE OFF[^]*Nothing was changed/)
-  // The operator has only muster.yaml, and the build of the shop would need the lost database.
+  // The operator has nothing but muster.yaml, and building the shop would require the lost database.
   for (const { name } of ALL)
     await sh(
       `cd ${folderOf('')}; mv ${name} ${name}.all; mkdir ${name}; cp ${name}.all/muster.yaml ${name}`,
@@ -115,7 +118,10 @@ async function returns(): Promise<void> {
   )
 }
 
-/** The visitors stay with the data's host, which takes their rows until the restore stops it. */
+/**
+ * During a network partition, clients stay with the host that has the data. That host accepts their
+ * writes until the restore stops the application there.
+ */
 async function cut(): Promise<void> {
   const { host } = await shop.volume()
   await lose(host, () =>
@@ -193,7 +199,10 @@ async function faults(): Promise<void> {
   await forAll(backUp)
 }
 
-/** restic is frozen, so the dump would hold its locks for ever. */
+/**
+ * A schema migration must not wait for a stalled backup. The test freezes restic, so the dump would
+ * otherwise hold its locks forever.
+ */
 async function migration(): Promise<void> {
   for (const [each, client, rows, isDumping] of [
     [
@@ -285,7 +294,7 @@ async function outside(): Promise<void> {
   await Promise.all([blog, wiki].map(loadFromBucket))
 }
 
-/** Without a record of the volume, the deploy lists the snapshots, and the operator takes the last one. */
+/** When there is no record of the volume, the deploy lists the snapshots. This accepts the last one. */
 async function loadFromBucket(each: Application): Promise<void> {
   const rows = [...(await each.type('deploy', 2)).matchAll(/ (\S+Z) .* (--accept \w+)$/gm)]
   const [, time = '', option] = rows.at(-1) ?? []
@@ -293,12 +302,12 @@ async function loadFromBucket(each: Application): Promise<void> {
   await each.check(`as it was at ${new Date(time).toUTCString().replace('GMT', 'UTC')}`)
 }
 
-/** A process with SQLite becomes a container that doesn't run as root (V23). */
+/** Converts a process that uses SQLite into a container that doesn't run as root (V23). */
 async function container(): Promise<void> {
   await wiki.edit({
     command: undefined,
     data: undefined,
-    image: 'postgres:15', // it has Python
+    image: 'postgres:15', // this image includes Python
     entrypoint: ['sh', '-c', 'cd /app && exec python3 -B orders.py'],
     user: 'postgres',
     port: 8000,
@@ -311,7 +320,10 @@ async function container(): Promise<void> {
   await backUp(wiki)
 }
 
-/** A table with a check that old rows violate makes a dump fail. The operator corrects it, and gets every row (V22, V24). */
+/**
+ * A dump fails to load, because old rows violate a table's check constraint. The operator corrects the
+ * dump, and recovers every row (V22, V24).
+ */
 async function partial(): Promise<void> {
   const { host } = await shop.volume()
   await host.sh(
@@ -334,7 +346,7 @@ async function partial(): Promise<void> {
   await blog.check(before)
 }
 
-/** Each host reboots in turn under load, and then the one without the data stays off (O30 to O32). */
+/** Reboots each host in turn under load, and then leaves the host without the data off (O30 to O32). */
 async function reboots(): Promise<void> {
   const messages: { text: string; firing: { next: { advice: string } }[] }[] = []
   const answer = async (request: IncomingMessage, response: ServerResponse) => {
@@ -396,7 +408,10 @@ async function reboots(): Promise<void> {
   provider.close()
 }
 
-/** Runs the indented commands of a message as they are. `--yes` stands for the operator's answer in a terminal. */
+/**
+ * Runs the indented commands that a message suggests, as written. For an import, it adds `--yes` in
+ * place of the confirmation that an operator would type.
+ */
 async function followAdvice(
   each: Application,
   message: string,
@@ -411,12 +426,12 @@ async function followAdvice(
   }
 }
 
-/** Writes the line that a restore onto another host prints. */
+/** Updates `hosts` in every `muster.yaml`, as a restore onto another host tells the operator to do. */
 async function keepOn({ ip }: Host): Promise<void> {
   for (const each of ALL) await each.edit({ hosts: ip })
 }
 
-/** A bad release has damaged the data. The operator rolls back, and then restores (V27). */
+/** A bad release damages the data, so the operator rolls back and then restores (V27). */
 async function rolledBack(): Promise<void> {
   const { host } = await shop.volume()
   await backUp(shop)

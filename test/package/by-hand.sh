@@ -1,9 +1,9 @@
 #!/bin/sh
 # sh test/package/by-hand.sh        (npm run test:slow -- by-hand)
 #
-# Sets up a site on two bare Debian 12 machines, by hand, and prints what a person would see. Then it
-# adds a second server, and a balancer that had a HAProxy before. It restarts all of them under load, and fails if a request
-# was lost. Needs to be root.
+# Sets up a site by hand on two bare Debian 12 machines, and prints what an operator would see. It then adds a second
+# server, and a load balancer that was already running its own HAProxy. Finally, it restarts all of them under load, and
+# fails if a request was lost. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -40,9 +40,9 @@ curl -sS -m 10 --cacert "$SITE_FILES/root.crt" https://example.org/ | tee "$SITE
 [ "$(cat "$SITE_FILES/response")" = hello ] || { say 'the site does NOT answer' && exit 1; }
 ! curl -s -m 10 http://10.0.0.2:3000/ || { say "the application's port is OPEN" && exit 1; }
 
-# --- what people do next, under load -----------------------------------------------------------------------------------
+# --- common follow-up tasks, under load --------------------------------------------------------------------------------
 
-under_load() { # under_load IP NAME COMMAND: sends requests to a balancer while the command runs
+under_load() { # under_load IP NAME COMMAND: sends requests to a load balancer while the command runs
   printf '\nunder load: root@%s:~# %s\n' "$2" "$3"
   node bin/muster prove --url "http://$1/" --kinds close,keep-alive --tail 4s -- "$on" "$2" "$3" || {
     for machine in lb-1 lb-2 web-1 web-2; do
@@ -62,9 +62,9 @@ under_load 10.0.0.1 web-1 "$restart"
 "$on" web-2 "apt-get install -q -y /mnt/muster.deb nodejs >/dev/null && $join"
 web_service 'node app.js' | apply_on web-2
 
-# --- a balancer that had a HAProxy before ------------------------------------------------------------------------------
+# --- a load balancer that already runs its own HAProxy -----------------------------------------------------------------
 
-# That HAProxy is no member yet, so web-2 must let it in.
+# That HAProxy's host isn't a cluster member yet, so web-2's firewall must explicitly allow it.
 "$on" web-2 "sed -i '/^firewall:/a\  allow: 10.0.0.4' /etc/muster/muster.yaml && muster apply"
 "$on" lb-2 'apt-get install -q -y /mnt/muster.deb >/dev/null && cat >/etc/haproxy/haproxy.cfg && systemctl restart haproxy' <<'END'
 global
@@ -90,10 +90,11 @@ backend web
   server old 10.0.0.3:3000 check
 END
 "$on" lb-1 'muster keys --rotate'
-# Without the balancer key, lb-1 warns after 20 s that it cannot share certificates. Then doctor fails on both balancers.
+# lb-2 also needs the balancer key. Otherwise lb-1 warns after 20 s that it cannot share certificates, and
+# `muster doctor` then fails on both load balancers.
 "$on" lb-1 "muster keys --list | cut -d ' ' -f 1; echo $balancer_key" | "$on" lb-2 'umask 077; cat >cluster.key'
 
-take_over() { # take_over OPTIONS: imports HAProxy's file, and types the commands that this prints
+take_over() { # take_over OPTIONS: imports haproxy.cfg, and runs the commands that the import prints
   type_on lb-2 "muster import /etc/haproxy/haproxy.cfg $1"
   commands=$(sed -n '/^Next/,/^$/s/^  //p' "$SITE_FILES/output")
   under_load 10.0.0.4 lb-2 "$commands
@@ -105,7 +106,7 @@ $ready"
 }
 
 take_over "--join 10.0.0.1 --key-file cluster.key"
-for balancer in 10.0.0.1 10.0.0.4; do # all agents at once
+for balancer in 10.0.0.1 10.0.0.4; do # restart all agents at the same time
   restarts=
   for other in lb-1 web-1 web-2; do
     "$on" $other 'sleep 1; systemctl restart muster' &
@@ -116,7 +117,8 @@ for balancer in 10.0.0.1 10.0.0.4; do # all agents at once
   wait $restarts
 done
 
-# The agent of web-2 restarts its application after `systemctl restart` has ended. The old file has no other server.
+# web-2's agent restarts its application after `systemctl restart` has returned. Wait for the application, because it is
+# the only server in the old haproxy.cfg.
 "$on" web-2 'for _ in $(seq 180); do muster status | grep -E "^web +ready +[0-9]+ +web-2:3000 *$" && exit; sleep 0.5; done; exit 1'
 "$on" lb-2 'for _ in $(seq 60); do muster status | grep -E "web-2 +10.0.0.3:3000 +ready" && exit; sleep 0.5; done; exit 1'
 under_load 10.0.0.4 lb-2 'sysctl -q net.ipv4.tcp_migrate_req=1 || exit

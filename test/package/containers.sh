@@ -1,10 +1,9 @@
 #!/bin/sh
 # sh test/package/containers.sh        (npm run test:slow -- containers)
 #
-# Builds the images of the Dockerfile from a copy of this clone, and checks their sizes.
-# Then starts a balancer and two web servers, and sends requests while containers start, stop, crash and
-# freeze. Fails if a request was lost. Does the same with examples/compose and examples/swarm.
-# Needs to be root.
+# Builds the Dockerfile's images from a copy of this clone, and checks their sizes. It then starts a load balancer and
+# two web servers, and sends requests while containers start, stop, crash and freeze. Fails if a request was lost. It
+# repeats this test with examples/compose and examples/swarm. Requires root.
 # shellcheck disable=SC2086 # $locked is several words
 set -eu
 cd "$(dirname "$0")/../.."
@@ -26,7 +25,7 @@ if [ "$1" = build ]; then
   leave_network
 fi
 
-# --- the containers; the engine has a network without a way out ---------------------------------------
+# --- the containers; from here on, Docker has no access to outside networks ---------------------------
 
 run() { # run NAME IMAGE COMMAND
   name=$1
@@ -35,7 +34,7 @@ run() { # run NAME IMAGE COMMAND
     --env MUSTER_CLUSTER_ENCRYPT --env MUSTER_CLUSTER_JOIN=balancer "$@" >/dev/null
 }
 
-wait_for() { # wait_for NAME: until a request reaches this web server
+wait_for() { # wait_for NAME: waits until a request reaches this web server
   for _ in $(seq 300); do
     [ "$(curl -s -m 5 "$SITE")" != "$1" ] || return 0
     sleep 0.1
@@ -45,7 +44,7 @@ wait_for() { # wait_for NAME: until a request reaches this web server
   return 1
 }
 
-act() { # act COMMAND: runs it, and begins a new row in the table of requests
+act() { # act COMMAND: starts a new row in the results of `muster prove`, and runs the command
   say "$*"
   node bin/muster prove mark "$*"
   "$@" >/dev/null
@@ -132,7 +131,7 @@ application='COPY index.js /app/
 CMD ["node", "/app"]'
 printf 'FROM muster\n%s\n' "$application" >"$files/application/Dockerfile"
 printf 'FROM muster-small\n%s\n' "$application" >"$files/application/small"
-{ # an image that has a Node of its own gets the agent
+{ # add the agent to an image that already has its own Node.js
   echo 'FROM node:24-bookworm-slim'
   sed -n '/^COPY --from=build/,/^$/{s/=build/=muster/;p}' Dockerfile
   echo "$application"
@@ -166,7 +165,7 @@ plain=$(docker logs web-1 2>&1 | grep -v '^{.*}$' | sort -u)
 say 'a container without Muster gets the address of a removed one'
 address_of() { docker inspect -f '{{.NetworkSettings.Networks.site.IPAddress}}' "$1"; }
 address=$(address_of web-3)
-docker rm --force web-2 >/dev/null # it was killed, and has no address
+docker rm --force web-2 >/dev/null # it was killed, so it has no IP address
 docker run --detach --network none --name stranger --hostname stranger --entrypoint node application /app >/dev/null
 docker network disconnect none stranger
 docker rm --force web-3 >/dev/null

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh test/package/daemons.sh        (npm run test:slow -- daemons)
 #
-# Runs packaging/install.sh on a bare Debian 12, as `muster deploy` does, with packages that bring daemons. Needs to be root.
+# Runs packaging/install.sh on a bare Debian 12 machine, as `muster deploy` does, with packages that include daemons.
+# Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -55,7 +56,8 @@ apt-get -q -y install --reinstall caddy redis-server >/tmp/log 2>&1
 ! pgrep -l 'caddy|redis' || fail 'a daemon RUNS'
 
 say 'two deploys install Muster once, and its unit and the Docker engine are enabled'
-mkdir /var/lib/docker && mount -t tmpfs tmpfs /var/lib/docker # Docker's overlay cannot be on the machine's overlay
+# Docker's overlay file system can't be stacked on the machine's own overlay, so put its data on a tmpfs.
+mkdir /var/lib/docker && mount -t tmpfs tmpfs /var/lib/docker
 deploy 0.1.0 --no-install-recommends docker.io &
 deploy 0.1.0 --no-install-recommends docker.io
 wait $!

@@ -1,11 +1,12 @@
 #!/bin/sh
 # sh test/package/deploy.sh [code] [image]        (npm run test:slow -- deploy)
 # sh test/package/deploy.sh -- COMMAND…
-# sh test/package/deploy.sh --as-root COMMAND…      runs it in the repository, without the images, beside the laptop
+# sh test/package/deploy.sh --as-root COMMAND…      runs the command as root in the repository, and builds no images
 #
-# Boots the bare Debian 12 hosts lb-1, web-1 and web-2, which have only sshd and a user with sudo, behind a bastion. An
-# ordinary user then runs test/package/deploy/scenarios.sh, or the command. Needs to be root.
-# `-- sleep 1h` keeps the machines for work by hand. DOWNLOADS names more packages that apt can then install there.
+# Boots the bare Debian 12 hosts lb-1, web-1 and web-2 behind a bastion host. They have only sshd and a user with sudo.
+# An unprivileged user then runs test/package/deploy/scenarios.sh, or the given command. Requires root.
+# Use `-- sleep 1h` to keep the machines running for manual testing. Set DOWNLOADS to any extra packages that apt should
+# be able to install on them.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -23,7 +24,8 @@ boot bastion 10.0.0.5
 start_authority lb-1 web-1
 publish_roots
 
-# The laptop is this machine, with one more user. `$laptop COMMAND` types there, also from another terminal.
+# The "laptop" is an extra user account on this machine. `$laptop COMMAND` runs a command as that user, and also works
+# from another terminal.
 home=$SITE_FILES/home laptop=$SITE_FILES/laptop
 { echo "ada:x:4321:4321::$home:/bin/sh" && cat /etc/passwd; } >"$SITE_FILES/passwd"
 mount --bind "$SITE_FILES/passwd" /etc/passwd
@@ -59,7 +61,7 @@ exec nsenter -t "\$(pgrep -fx '$mark')" -m -n -p -S 4321 -G 4321 env -i -C $home
 END
 chmod +x "$laptop"
 
-# The bastion also has the laptop's Docker engine. The hosts let nobody else log in.
+# The bastion also runs the Docker daemon that the laptop uses. The hosts accept logins only from the bastion.
 jobs=
 for machine in lb-1 web-1 web-2 bastion; do
   case $machine in bastion) packages=docker.io from=10.0.0.100 ;; *) packages='' from=10.0.0.5 ;; esac
@@ -71,7 +73,7 @@ for machine in lb-1 web-1 web-2 bastion; do
   jobs="$jobs $!"
 done
 for job in $jobs; do wait "$job"; done
-# So web-1 can mount writable layers, and the other hosts make copies.
+# With this tmpfs, web-1 can mount writable layers. The other hosts fall back to making copies.
 "$on" web-1 'mkdir /var/lib/muster && mount -t tmpfs -o mode=755 tmpfs /var/lib/muster'
 
 if [ "${1:-}" = --as-root ]; then
@@ -80,14 +82,14 @@ if [ "${1:-}" = --as-root ]; then
   exit
 fi
 
-# Makes an image in the laptop's engine from a Debian package.
+# Builds an image from a Debian package, and imports it into the Docker daemon that the laptop uses.
 make_image() { # make_image NAME PACKAGE OPTIONS
   sh test/package/deploy/make-image.sh "$2" | "$on" bastion "docker import ${3:-} - $1 >/dev/null"
 }
 make_image node:18 nodejs
 make_image postgres:15 postgresql "$(cat test/package/deploy/postgres.options)"
 
-open_ledger "$home/executed" # the applications put the ids of all POSTs there
+open_ledger "$home/executed" # the applications record the ID of every POST here
 
 say "the machines are ready. To type on the laptop from another terminal: $laptop 'COMMAND'"
 if [ "${1:-}" = -- ]; then shift; else set -- sh muster/deploy/scenarios.sh "$@"; fi

@@ -1,8 +1,8 @@
 #!/bin/sh
 # sh test/package/example-swarm.sh        the part of containers.sh for examples/swarm
 #
-# Runs the commands of examples/swarm/README.md, and checks that one sees what it says. The engine that
-# already runs is the first node, and has the image `muster-haproxy`. The second node gets a network of its own.
+# Runs the commands in examples/swarm/README.md, and checks that the results match the README. The Docker daemon that is
+# already running is the first node, and has the `muster-haproxy` image. The second node gets its own network namespace.
 set -eu
 example=$CONTAINER_FILES/clone/examples/swarm
 second=$CONTAINER_FILES/second
@@ -15,7 +15,7 @@ replicas() { docker service ls --filter name=site_web --format '{{.Replicas}}'; 
 tasks_on_second() { on_second ps --quiet | wc -l; }
 status() { docker exec "$(docker ps -q -f name=site_balancer)" muster status; }
 
-shows() { # shows COMMAND PATTERN: waits until the output has such a line
+shows() { # shows COMMAND PATTERN: waits until a line of the command's output matches the pattern
   for _ in $(seq 300); do
     ! $1 2>/dev/null | grep -q -- "$2" || return 0
     sleep 0.5
@@ -26,7 +26,7 @@ shows() { # shows COMMAND PATTERN: waits until the output has such a line
   exit 1
 }
 
-act() { # act COMMAND: begins a new row in the table of requests, and runs it
+act() { # act COMMAND: starts a new row in the results of `muster prove`, and runs the command
   node bin/muster prove mark "$*"
   "$@" >/dev/null
 }
@@ -62,7 +62,7 @@ nsenter --net="$second/net" unshare -m sh -ec 'mount -t tmpfs tmpfs /run/docker;
   dockerd --host "unix://$second/socket" --data-root "$second/data" --exec-root "$second/exec" \
   --pidfile "$second/pid" --cgroup-parent "/muster-${CONTAINER_FILES##*.}-second" >"$second/log" 2>&1 &
 shows 'on_second version' Server
-ln -sf "$CONTAINER_FILES/socket" /var/run/docker.sock # containers.sh has a /run of its own
+ln -sf "$CONTAINER_FILES/socket" /var/run/docker.sock # containers.sh has its own private /run
 
 {
   docker swarm init --advertise-addr 10.200.0.1

@@ -1,16 +1,17 @@
 #!/bin/sh
 # sh test/package/gallery.sh [NAME…]        (npm run test:slow -- gallery)
-# sh test/package/gallery.sh -- COMMAND…    runs it instead, as root, beside the machines
+# sh test/package/gallery.sh -- COMMAND…    runs the command as root instead, once the machines are up
 #
-# Runs test/package/gallery.ts on the machines of deploy.sh. They reach the registries that this machine uses for npm, Python, Go,
-# Maven and Debian, and nothing else. Debian's libraries stand in for RubyGems. Needs to be root, and micromamba, go and mvn.
+# Runs test/package/gallery.ts against the machines that deploy.sh boots. Those machines can reach only the registries
+# that this machine uses for npm, Python, Go, Maven and Debian. Debian's Ruby packages are used in place of RubyGems.
+# Requires root, micromamba, go and mvn.
 set -eu
 cd "$(dirname "$0")/../.."
 
-# The laptop's tools that Debian lacks.
+# Tools that the laptop needs, but that Debian doesn't provide.
 tools=$(realpath node_modules)/.cache/conda-gallery
 
-# Prints a line for each server of these URLs: its host, its port, and its address in the machines' network.
+# For each server in the given URLs, prints its host name, its port and its IP address in the machines' network.
 servers_of() {
   node -e 'const urls = process.argv.slice(1).map(url => new URL(url))
     const hosts = urls.map(url => url.hostname)
@@ -29,12 +30,13 @@ if [ -z "${SITE_FILES:-}" ]; then
   [ -e "$tools/bin/uv" ] ||
     micromamba create --yes --quiet --prefix "$tools" --override-channels --channel conda-forge docker-compose=2 python=3.13 pip uv
   REGISTRY=$(npm config get registry) GOPROXY=$(go env GOPROXY | cut -d, -f1)
-  # pip and Maven name their defaults only in a log. Python's files can have another server than their index.
+  # pip and Maven reveal their default registries only in their logs. Python packages may be downloaded from a different
+  # server than the package index.
   pip_log=$("$tools/bin/pip" install -vv --dry-run --ignore-installed --report - six)
   PYTHON_INDEX=$(printf '%s\n' "$pip_log" | sed -n 's|^\* \(http.*\)/six/$|\1|p' | head -n 1)
   python_files=$(printf '%s\n' "$pip_log" | sed -n 's/^ *"url": "\(.*\)",$/\1/p')
   maven=$(mvn --batch-mode --debug --offline no:goal | sed -n 's/.*from the repositories.*(\(http[^)]*\)).*/\1/p' | head -n 1)
-  # A socket file leads out of the machines' network.
+  # Two HAProxy processes relay connections out of the machines' isolated network, through Unix sockets.
   RELAY=$(mktemp -d)
   export RELAY REGISTRY GOPROXY PYTHON_INDEX
   servers_of "$REGISTRY" "$debian" "$PYTHON_INDEX" "$python_files" "$GOPROXY" "${maven:?mvn names no repository}" >"$RELAY/servers"
@@ -43,7 +45,7 @@ if [ -z "${SITE_FILES:-}" ]; then
     printf 'listen %s\n  bind unix@%s\n  timeout server 1m\n  server out %s\n' "$relay" "$RELAY/$relay" "$host:$port" >>"$RELAY/out.cfg"
     printf 'listen %s\n  bind %s\n  server out unix@%s\n' "$relay" "$address:$port" "$RELAY/$relay" >>"$RELAY/in.cfg"
   done <"$RELAY/servers"
-  # mise downloads from a stand-in. The table lists the hosts that have done so.
+  # mise downloads from a fake server. The stick table records which hosts have connected to that server.
   echo 'mise.example.org 8099 10.0.0.99' >>"$RELAY/servers"
   cat >>"$RELAY/in.cfg" <<END
 listen mise
@@ -74,7 +76,7 @@ cp /etc/ssl/certs/java/cacerts "$SITE_FILES"
 mkdir "$SITE_FILES/tools" && mount --bind -o ro "$tools" "$SITE_FILES/tools"
 "$SITE_FILES/laptop" "mkdir -p .docker/cli-plugins .config/uv && ln -s $SITE_FILES/tools/bin/docker-compose .docker/cli-plugins
   printf '%s\n' 'native-tls = true' 'index-url = \"$PYTHON_INDEX\"' >.config/uv/uv.toml"
-# A build inherits these variables from sudo.
+# Builds inherit these environment variables through sudo.
 cat >"$SITE_FILES/environment" <<END
 npm_config_registry=$REGISTRY
 YARN_REGISTRY=$REGISTRY

@@ -1,7 +1,8 @@
 /**
- * Deploys one application of each kind with the file that Muster offers, then a second version under load, and then
- * goes back. Fails if a request fails, if a script of a page is missing, if a confirmed write is lost, or if the
- * framework's page in docs/frameworks shows another file.
+ * Deploys one application of each kind with the `muster.yaml` that Muster generates, then deploys a
+ * second version under load, and finally rolls back. Fails if a request fails, if a page's script is
+ * missing, if a confirmed write is lost, or if the framework's page in docs/frameworks shows a
+ * different `muster.yaml`.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
@@ -14,24 +15,29 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { eventually } from '../harness/wait.ts'
 
 interface Example {
-  /** Runs in the empty folder, on the laptop. The files of test/package/gallery are copied over its result. */
+  /**
+   * A command that creates the project in an empty directory on the client machine. The example's files
+   * in test/package/gallery are then copied over the result.
+   */
   readonly generate?: string
-  /** Runs after that copy. */
+  /** A command that runs after the example's files have been copied. */
   readonly finish?: string
-  /** More options for the first deploy. */
+  /** Extra options for the first deploy. */
   readonly options?: string
-  /** Runs on each host first. */
+  /** A command that runs on each host before the project is created. */
   readonly prepare?: string
   readonly images?: readonly (keyof typeof IMAGES)[]
-  /** The number of `# OPEN:` lines in the offered file. The test accepts their defaults. */
+  /** The number of `# OPEN:` lines in the generated `muster.yaml`. The test accepts their defaults. */
   readonly questions?: number
-  /** True if Debian lacks the version of its language. Only the host that builds may download it. */
+  /** True if Debian lacks the required language version. Only the host that builds may download it. */
   readonly needsMise?: true
-  /** True if `POST /notes?id=` stores a word, and `GET /notes` lists all. */
+  /** True if `POST /notes?id=` stores a word, and `GET /notes` lists all stored words. */
   readonly hasNotes?: true
-  /** True if it writes files that nothing declares, so that the first deploy must find them. */
+  /**
+   * True if the application writes files that aren't declared, so the first deploy must detect them.
+   */
   readonly writesFiles?: true
-  /** More checks of the first version. */
+  /** Extra checks to run against the first version. */
   readonly check?: (site: Site) => Promise<void>
 }
 
@@ -44,16 +50,19 @@ interface Site {
   readonly type: (command: string) => Promise<string>
 }
 
-/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
+/** The directory that test/booted/site.sh creates. It is mounted at /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const HOSTS = ['lb-1', 'web-1']
 const APT = 'apt-get install -qq -y --no-install-recommends'
 const LOCK = 'npm install --package-lock-only --ignore-scripts'
-/** The generators need a newer Node than Muster does. */
+/** The project generators need a newer Node.js than Muster does. */
 const NPX = 'npx --yes -p node@24 -p'
 const TOOLS = join(FILES, 'tools/bin')
 const PYTHON = `--quiet --python ${TOOLS}/python3`
-/** No registry of images can be reached, so Debian's packages stand in. The last item has the engines that get it. */
+/**
+ * No image registry is reachable, so the images are built from Debian packages. Each entry has the
+ * package, the options for `docker import`, and the machine that gets the image.
+ */
 const IMAGES = {
   'node:18': ['nodejs', '', 'bastion'],
   'postgres:17': [
@@ -110,7 +119,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     finish: LOCK,
   },
   nuxt: {
-    // Its generator downloads a template from GitHub.
+    // Write package.json directly, because Nuxt's generator downloads a template from GitHub.
     generate: `echo '{ "type": "module", "scripts": { "build": "nuxt build" }, "dependencies": { "nuxt": "^4" } }' >package.json`,
     finish: `${NPX} pnpm@10 pnpm install --lockfile-only`,
     async check({ ask }) {
@@ -123,9 +132,10 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     finish: `${NPX} npm@11 ${LOCK}`,
   },
   astro: {
-    // Its generator downloads a template from GitHub.
+    // Write package.json directly, because Astro's generator downloads a template from GitHub.
     generate: `echo '{ "type": "module", "scripts": { "build": "astro build" }, "dependencies": { "astro": "^5" } }' >package.json`,
-    // The lock file of Yarn 1 does not say which Node its libraries need, and it is made with another than the laptop's.
+    // Add .nvmrc, because a Yarn 1 lock file doesn't record which Node.js version its packages need,
+    // and this one is created with a different version than the client machine has.
     finish: `echo 24 >.nvmrc && ${NPX} yarn@1 yarn install --ignore-scripts --silent && rm -r node_modules`,
     check: async () => assertOnlyPagesTravel('astro'),
   },
@@ -256,7 +266,7 @@ async function tryExample(name: string, example: Example): Promise<void> {
     on(host, `rm -rf /var/lib/muster/apps/${name}/layers/build /var/lib/muster/apps/${name}/trees/*`)
 }
 
-/** A write that comes before the second deploy must be in a snapshot, or else the backup must fail. */
+/** A write made before the second deploy must end up in a snapshot, or else the backup must fail. */
 async function checkFirstBackup(
   name: string,
   { writesFiles }: Example,
@@ -279,7 +289,11 @@ async function checkFirstBackup(
   await type(`grep -rq ${id} ../${name}.export`)
 }
 
-/** Visitors load the page, and a moment later its scripts and styles. Others write. @param written gets the confirmed writes */
+/**
+ * While `work` runs, two clients keep loading the page and, a moment later, its scripts and styles. A
+ * third client writes notes.
+ * @param written collects the IDs of the confirmed writes
+ */
 async function underLoad(
   { ask }: Site,
   written: string[] | undefined,
@@ -309,7 +323,7 @@ async function underLoad(
   }
   const visit = async () => {
     const { body, headers } = await counted('/')
-    // By its cookie, the balancer keeps a browser with the release of its page.
+    // The load balancer uses this cookie to keep a browser on the release that served its page.
     const cookie = headers['set-cookie']?.map(line => line.split(';')[0]).join('; ')
     await sleep(100)
     for (const path of filesOf(body)) await counted(path, 'GET', cookie)
@@ -343,13 +357,17 @@ async function ask(host: string, path: string, method = 'GET', headers: Record<s
   return { status: response.statusCode, headers: response.headers, body: await text(response) }
 }
 
-/** The build tools of a static site have more than 100 MiB. */
+/**
+ * Checks that the second host got only a static site's pages, and not its build tools (over 100 MiB).
+ */
 function assertOnlyPagesTravel(name: string): void {
   const sizeMiB = Number.parseInt(on('web-1', `du -sm /var/lib/muster/apps/${name}/trees`))
   assert.ok(sizeMiB < 5, `the second host has got ${sizeMiB} MiB`)
 }
 
-/** With UPDATE=1, it writes the file into the page instead. */
+/**
+ * Checks that the framework's page shows this `muster.yaml`. With UPDATE=1, updates the page instead.
+ */
 function assertPageShows(name: string, file: string): void {
   const path = join(import.meta.dirname, `../../docs/frameworks/${name}.md`)
   const shown = file
@@ -358,7 +376,7 @@ function assertPageShows(name: string, file: string): void {
     .replace(`name: ${name}`, 'name: shop')
     .replaceAll(`${name}.example.org`, 'shop.example.org')
     .replaceAll(`\${${name.toUpperCase()}_`, '${SHOP_')
-    .replace('SHOP_MASTER_KEY', 'SHOP_RAILS_MASTER_KEY') // a name gets no prefix that it has already
+    .replace('SHOP_MASTER_KEY', 'SHOP_RAILS_MASTER_KEY') // a name that already has the prefix isn't prefixed again
   const page = readFileSync(path, 'utf8')
   const wanted = page.replace(
     /(```yaml application\n)[^]*?```/,
@@ -382,13 +400,13 @@ function askRelay(command: string): string {
   return execFileSync('socat', ['-t', '60', '-', socket], { input: `${command}\n`, encoding: 'utf8' })
 }
 
-/** @returns the last lines that the command has printed */
+/** Runs a command on a host, and returns the last lines of its output. */
 function on(host: string, command: string): string {
   const script = `{ ${command}; } >log 2>&1 || { tail log >&2; exit 1; }; tail log`
   return execFileSync(join(FILES, 'on'), [host, script], { encoding: 'utf8' })
 }
 
-/** @returns all that the command has printed */
+/** Runs a command on the client machine, and returns all of its output. */
 async function onLaptop(command: string): Promise<string> {
   const startMs = performance.now()
   const child = spawn(join(FILES, 'laptop'), [`{ ${command}\n} 2>&1 </dev/null`], {

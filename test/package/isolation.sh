@@ -2,7 +2,7 @@
 # sh test/package/isolation.sh [greedy] [hacked] [containers] [disk] [programs]        (npm run test:slow -- isolation)
 # sh test/package/isolation.sh -- COMMAND…
 #
-# Makes a network with a stand-in for a cloud's metadata address, and runs test/package/isolation.ts there. Needs to be root.
+# Creates a network with a fake cloud metadata address, and runs test/package/isolation.ts in it. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 

@@ -1,6 +1,7 @@
 /**
- * Greedy and hacked applications beside an honest one, on booted hosts. Each check is judged by what visitors and
- * intruders get. A failed check does not stop the others. isolation.sh makes the network.
+ * Runs resource-hungry and compromised applications next to a well-behaved one, on booted hosts. Each
+ * check looks at what clients and intruders actually get. A failed check doesn't stop the others.
+ * isolation.sh creates the network.
  */
 import assert from 'node:assert/strict'
 import { readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -37,7 +38,7 @@ console.log('muster: the applications are kept apart')
 async function greedy(): Promise<void> {
   await using _ = await boot(11, { disk: 'shared', variables: 'BOOT_MEMORY=1536M BOOT_TASKS=1500' })
   await deploy('shop', { web: web('shop') }, NOTIFY)
-  // With these names, systemd would put their slices into that of the shop.
+  // systemd nests slices at each dash, so these names could put their slices inside the shop's slice.
   await Promise.all(ROLES.map(role => deploy(`shop-${role}`, { worker: worker(role) })))
   const agent = await host.sh('systemctl show -p MainPID muster')
   await withoutLoss('the shop loses no request beside five greedy applications', async () => {
@@ -178,7 +179,8 @@ async function hacked(): Promise<void> {
     },
   )
   await check('/dev/shm has a size, and notify names who fills it', async () => {
-    // A quarter of this machine's memory is too much for a test.
+    // Shrink /dev/shm before filling it, because a quarter of this machine's memory is too much for a
+    // test.
     assert.match(await hack('blog', 'grep /dev/shm /proc/mounts | tail -n 1'), /size=/)
     await host.sh(`nsenter -m -t ${await hack('blog', 'echo $PPID')} mount -o remount,size=8m /dev/shm`)
     await hack('blog', 'head -c 9M /dev/zero >/dev/shm/large')
@@ -314,7 +316,7 @@ async function check(title: string, run: () => Promise<unknown>): Promise<void> 
   )
 }
 
-/** Makes a new host the one that all functions here use. */
+/** Boots a new host, and makes it the host that all functions in this file use. */
 async function boot(
   number: number,
   options?: ConstructorParameters<typeof Host>[2],
@@ -351,7 +353,7 @@ async function deploy(name: string, services: object, more = {}): Promise<void> 
 async function type(name: string, ...args: string[]): Promise<string> {
   const { status, output } = await muster(name, ...args)
   assert.equal(status, 0, `muster ${args.join(' ')}:\n${output}`)
-  // Without a watch, a deploy ends before the old server does.
+  // Without a canary check, a deploy finishes before the old server has exited.
   await until(
     async () =>
       !(Number((await host.run(`pgrep -cu muster-${name} -f '^python3 app.py web'`)).output) > 1),
@@ -359,12 +361,12 @@ async function type(name: string, ...args: string[]): Promise<string> {
   return output
 }
 
-/** Runs a script through the hole of an application. */
+/** Runs a shell script through the application's deliberate remote code execution vulnerability. */
 function hack(name: string, script: string): Promise<string> {
   return ask(name, 'POST', script)
 }
 
-/** @throws unless the status is 200 */
+/** Sends a request to an application, and returns the body. @throws unless the status is 200 */
 function ask(name: string, method = 'GET', body?: string): Promise<string> {
   const options = { host: host.ip, headers: { host: `${name}.example.org` }, method, agent: false }
   return new Promise((resolve, reject) => {
@@ -377,7 +379,7 @@ function ask(name: string, method = 'GET', body?: string): Promise<string> {
   })
 }
 
-/** Visits the shop ten times a second. */
+/** Sends the shop ten requests per second while `meanwhile` runs, and checks that none is lost. */
 function withoutLoss(title: string, meanwhile: () => Promise<void>): Promise<void> {
   return check(title, async () => {
     const visits: Promise<string>[] = []
@@ -389,7 +391,7 @@ function withoutLoss(title: string, meanwhile: () => Promise<void>): Promise<voi
   })
 }
 
-/** Waits until `notify` has got an alert with all these words. */
+/** Waits until `notify` has received an alert that contains all of these words. */
 async function untilNotified(...words: string[]): Promise<void> {
   const read = () =>
     readFileSync(`${host.root}/run/notified`, 'utf8')

@@ -1,8 +1,8 @@
 #!/bin/sh
 # sh test/package/lab-variants.sh        (npm run test:slow -- lab-variants)
 #
-# Runs the sections of the lab's READMEs that test/system/lab.sh leaves out: central logs, a second load balancer,
-# and scaling. Also checks what the READMEs promise without showing a command. Needs to be root.
+# Runs the sections of the lab's READMEs that test/system/lab.sh leaves out: central logs, a second load balancer, and
+# scaling. Also checks what the READMEs promise without showing a command. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 

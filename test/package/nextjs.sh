@@ -1,7 +1,7 @@
 #!/bin/sh
 # sh test/package/nextjs.sh        (npm run test:slow -- nextjs)
 #
-# Runs test/package/nextjs.ts on the machines of deploy.sh. Needs to be root.
+# Runs test/package/nextjs.ts against the machines that deploy.sh boots. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 

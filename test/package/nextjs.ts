@@ -1,7 +1,8 @@
 /**
- * Chromium loads a Next.js application and clicks throughout a deploy, a third host and a rollback. Fails if a
- * script does not arrive, if a click fails on a page of the release that the command brings, or if the hosts run
- * different builds. Next.js itself refuses the clicks on a page of another build, so those are only printed.
+ * Chromium keeps loading a Next.js application and clicking its button during a deploy, the addition of
+ * a third host, and a rollback. Fails if a script doesn't load, if a click fails on a page from the
+ * release that the command activates, or if the hosts run different builds. Next.js itself rejects
+ * clicks on a page from another build, so those failures are only printed.
  */
 import assert from 'node:assert/strict'
 import { execFileSync, spawn } from 'node:child_process'
@@ -14,12 +15,12 @@ import { copyNextApp, nextService, setNextVersion } from '../harness/next-app.ts
 import { BROKEN_MS } from '../harness/wait.ts'
 
 const DOMAIN = 'shop.example.org'
-/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
+/** The directory that test/booted/site.sh creates. It is mounted at /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const FOLDER = join(FILES, 'home/shop')
 const TWO_HOSTS = ['lb-1', 'web-1']
 const THREE_HOSTS = ['lb-1', 'web-1', 'web-2']
-/** A visitor leaves his page after these clicks. */
+/** How often a user clicks on a page before loading it again, and the pause after each click. */
 const CLICKS = { count: 3, pauseMs: 300 }
 
 copyNextApp(FOLDER, join(FILES, 'npm'))
@@ -56,7 +57,7 @@ async function onLaptop(command: string): Promise<void> {
   assert.equal((await once(child, 'exit'))[0], 0, `${command} has FAILED`)
 }
 
-/** Returns the `BUILD_ID` that the servers of all hosts see. */
+/** Returns the `BUILD_ID` of the running servers, and checks that it is the same on all hosts. */
 function buildOn(hosts: readonly string[]): string {
   const read =
     'for pid in $(pgrep ^next-server); do cat /proc/$pid/cwd/.next/BUILD_ID; echo; done | sort -u'
@@ -67,7 +68,9 @@ function buildOn(hosts: readonly string[]): string {
   return first
 }
 
-/** Two visitors come again and again while a command brings `version`. A third keeps his page open. */
+/**
+ * While a command activates `version`, two users keep reloading the page, and a third leaves it open.
+ */
 async function visitDuring(command: string, version: string): Promise<void> {
   const counts = new Map<string, number>()
   const faults = new Set<string>()
@@ -105,7 +108,10 @@ async function visitDuring(command: string, version: string): Promise<void> {
   assert.deepEqual([...faults], [])
 }
 
-/** Opens a window with its own cookies, and counts its responses. A cache would hide the scripts that get 404. */
+/**
+ * Opens a window with its own cookies, and counts its responses. The browser cache is disabled, because
+ * it would hide scripts that get a 404.
+ */
 async function openWindow(count: (what: string, isFault: boolean) => void): Promise<Page> {
   const page = await browser.newPage({ ignoreHTTPSErrors: true })
   page.setDefaultTimeout(BROKEN_MS)
@@ -120,7 +126,7 @@ async function openWindow(count: (what: string, isFault: boolean) => void): Prom
   return page
 }
 
-/** @returns the version that the page shows, and the result of the click */
+/** Clicks the button, and returns the version that the page shows and the result of the click. */
 async function click(page: Page): Promise<{ shown: string; result: string }> {
   const shown = await page.locator('button').innerText()
   await page.locator('button').click()

@@ -1,8 +1,8 @@
 #!/bin/sh
 # sh test/package/package.sh [SUITE…]        (npm run test:slow -- package)
 #
-# Makes the Debian package, and runs packaging/test.sh in bare systems: Debian 12 and 13 (bookworm, trixie). They are kept in
-# node_modules/.cache/systemd-sysv. Needs to be root.
+# Builds the Debian package, and runs packaging/test.sh on bare Debian 12 and 13 systems (bookworm and trixie). The
+# systems are cached in node_modules/.cache/systemd-sysv. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -23,7 +23,7 @@ DPKG_DEB_COMPRESSOR_TYPE=none node scripts/package.mjs "$files" "$(dpkg --print-
 mv "$files"/*.deb "$files/muster.deb"
 cp packaging/test.sh "$files"
 
-# Makes a newer version. Other names of the bundle's files are what any change of the code brings.
+# Builds a newer version of the package. It renames the bundle's chunk files, as any code change would.
 make_next() (
   dpkg-deb -R "$files/muster.deb" "$files/next"
   cd "$files/next/usr/lib/muster/dist"
@@ -34,7 +34,7 @@ make_next() (
   rm -r "$files/next"
 )
 
-# Downloads what apt will install with the package. The booted system has no network.
+# Downloads the package's dependencies in advance, because the booted system has no network.
 fetch_dependencies() {
   root=$cache/$1
   cp "$files/muster.deb" "$root/tmp"

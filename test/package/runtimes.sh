@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh test/package/runtimes.sh        (npm run test:slow -- runtimes)
 #
-# Deploys one application with Bun, and with four languages from the real mise, to the machines of gallery.sh.
+# Deploys an application to the machines that gallery.sh sets up. The application uses Bun, and four languages that the
+# real mise installs.
 set -eu
 cd "$(dirname "$0")/../.."
 [ -n "${SITE_FILES:-}" ] || exec sh test/package/gallery.sh -- sh test/package/runtimes.sh

@@ -1,8 +1,9 @@
 #!/bin/sh
 # sh test/package/second-balancer.sh        (npm run test:slow -- second-balancer)
 #
-# Types the commands of docs/guides/high-availability.md on bare Debian 12 machines, and prints what a person would see. Fails if a
-# planned move loses a request or breaks a download, or if the site is gone with the first balancer. Needs to be root.
+# Runs the commands in docs/guides/high-availability.md on bare Debian 12 machines, and prints what an operator would
+# see. Fails if a switchover loses a request or breaks a download, or if losing the first load balancer takes the site
+# down. Requires root.
 set -eu
 cd "$(dirname "$0")/../.."
 

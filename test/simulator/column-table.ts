@@ -10,8 +10,8 @@ import {
 } from '../../src/gossip/memberlist/index.ts'
 
 /**
- * Gives each member name a number, the same in all views of a cluster. It is the member's index in
- * each column.
+ * Assigns each member a number that is the same in all views of a cluster. The number is the member's
+ * index in the columns of a `ColumnTable`.
  */
 export class Roll {
   readonly #numbers = new Map<string, number>()
@@ -36,9 +36,9 @@ const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left']
 const CODES: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 }
 
 /**
- * A member table that needs 26 bytes for each entry instead of about 150. Each field is a
- * column, indexed by the member's number in the roll. An entry object exists only while it is
- * used. With the same random numbers, the table gives the same results as `PlainTable`.
+ * A member table that needs 26 bytes per entry instead of about 150. Each field is stored in a column
+ * that is indexed by the member's number in the `Roll`, and entry objects are only created on demand.
+ * Given the same random numbers, the table behaves exactly like `PlainTable`.
  */
 export class ColumnTable implements SwimTable {
   readonly roll: Roll
@@ -135,8 +135,8 @@ export class ColumnTable implements SwimTable {
   }
 
   /**
-   * Inserts a member at a random place in the probe list. The member that was there moves to the
-   * end.
+   * Inserts a member at a random position in the probe list, and moves the member that had that
+   * position to the end.
    */
   #list(number: number): void {
     const last = this.#size++
@@ -169,8 +169,8 @@ export class ColumnTable implements SwimTable {
   }
 
   /**
-   * Grows to the size of the roll in one step: most members start before they hear of each
-   * other.
+   * Grows the columns to at least the size of the `Roll` in one step, because most members are started
+   * before they learn about each other.
    */
   #grow(wanted: number): void {
     const length = Math.max(wanted, this.roll.size, Math.ceil(this.states.length * 1.25))
@@ -194,8 +194,8 @@ class ColumnEntry extends MemberInfoGetters implements SwimEntry {
   readonly table: ColumnTable
   readonly number: number
   /**
-   * The member's information when this entry was created. A probe may use the entry after the
-   * member was reaped.
+   * The member's information at the time this entry was created. It is kept because a probe may still
+   * use the entry after the member has been reaped.
    */
   readonly #announced: MemberInfo
 

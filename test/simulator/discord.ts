@@ -4,17 +4,15 @@ import type { SimulatedMember } from './simulated-member.ts'
 
 /** The facts on which all members must agree. */
 export interface Expected {
-  /** Members that run and have not announced their leave. */
+  /** Members that are running and haven't announced that they are leaving. */
   readonly present: readonly SimulatedMember[]
   /** Members that have stopped, by name, and whether they left or failed. */
   readonly gone: ReadonlyMap<string, 'left' | 'failed'>
-  /** User events, and the members that ran when each was sent. */
+  /** The user events, each with the members that were running when it was sent. */
   readonly events: readonly { readonly name: string; readonly audience: WeakSet<SimulatedMember> }[]
 }
 
-/**
- * Describes the first error in a member's view in a sentence. Undefined if the view is correct.
- */
+/** Describes the first error in a member's view, or returns undefined if the view is correct. */
 export function discordOf(observer: SimulatedMember, expected: Expected): string | undefined {
   return (
     membersDiscord(observer, expected.present) ??
@@ -23,7 +21,7 @@ export function discordOf(observer: SimulatedMember, expected: Expected): string
   )
 }
 
-/** Checks memberlist: exactly the present members are alive, each with its newest meta. */
+/** Checks that memberlist sees exactly the present members as alive, each with its latest metadata. */
 function membersDiscord(
   { name: observer, swim }: SimulatedMember,
   present: Expected['present'],
@@ -40,9 +38,9 @@ function membersDiscord(
 }
 
 /**
- * Checks Serf. Present members are alive, with their tags. Stopped members have left or failed;
- * a member that started later need not know them. No status has a later Lamport time than the
- * observer's own clock.
+ * Checks Serf's view. Present members must be alive and have their current tags, and the Lamport time
+ * of their status must be earlier than the observer's clock. Stopped members must have the expected
+ * status, left or failed, but may also be unknown, because the observer may have started later.
  */
 function serfDiscord(
   { name: observer, serf }: SimulatedMember,
@@ -67,8 +65,8 @@ function serfDiscord(
 }
 
 /**
- * Checks user events: all members that ran when an event was sent got it, and no member got it
- * twice.
+ * Checks that the observer received every user event that was sent while it was running, and that it
+ * didn't receive any event twice.
  */
 function eventsDiscord(observer: SimulatedMember, { events }: Expected): string | undefined {
   for (const { name, audience } of events) {

@@ -1,20 +1,20 @@
 import type { Random } from '../../src/base/tools/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The delay in one direction is random between these limits, as on a LAN. Packets can overtake each other. */
+/** The range of the random one-way delay, as on a LAN. Packets can therefore arrive out of order. */
 const DELAY_MS = [0.2, 2] as const
 
 export interface NetworkConfig {
   /**
-   * Share of packets lost, 0 to 1. Default: 0. Streams lose nothing, because TCP repeats lost
-   * packets.
+   * The fraction of packets that are lost, from 0 (the default) to 1. This doesn't affect streams,
+   * because TCP retransmits lost packets.
    */
   readonly loss?: number
 }
 
 /**
- * Messages from inside to outside are lost. If the cut is not `oneWay`, messages from outside to
- * inside are, too.
+ * A network partition that drops messages from the hosts in `inside` to all other hosts. Unless
+ * `oneWay` is set, it also drops messages in the opposite direction.
  */
 interface Cut {
   readonly inside: ReadonlySet<string>
@@ -43,8 +43,8 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Partitions the network into islands without contact. All hosts that are not named form one
-   * more island.
+   * Partitions the network into groups of hosts that can't reach each other. The hosts that aren't
+   * listed form one more group.
    */
   cut(...islands: readonly (readonly string[])[]): void {
     this.#islands.clear()
@@ -58,9 +58,9 @@ export class SimulatedNetwork {
   }
 
   /**
-   * Cuts off some hosts. Earlier cuts stay.
-   * @param oneWay whether only messages from these hosts to the others are lost
-   * @returns a function that removes this cut
+   * Cuts `hosts` off from the other hosts, in addition to any existing partitions.
+   * @param oneWay if true, only messages from `hosts` to the other hosts are lost
+   * @returns a function that ends this partition
    */
   sever(hosts: Iterable<string>, oneWay = false): () => void {
     const cut = { inside: new Set(hosts), oneWay }
@@ -83,9 +83,7 @@ export class SimulatedNetwork {
     this.#later(() => this.connected(from, to), arrive)
   }
 
-  /**
-   * Sends data over a stream. The data is lost if either direction between the two hosts is cut.
-   */
+  /** Sends data over a stream. The data is lost unless both hosts can reach each other. */
   stream(from: string, to: string, arrive: () => void): void {
     const open = () => this.connected(from, to) && this.connected(to, from)
     if (open()) this.#later(open, arrive)

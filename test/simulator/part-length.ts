@@ -1,11 +1,11 @@
 import type { PacketMessage, PingSource } from '../../src/gossip/memberlist/index.ts'
 
-/** The size of the type byte and the header of the map. */
+/** The size of the message type byte plus the MessagePack map header. */
 const HEAD_BYTES = 2
 /** The size of `true` or `false`. */
 const BOOL_BYTES = 1
 
-/** The number of bytes that `encodeMessage` would return. Fifty times as fast as encoding. */
+/** Computes how many bytes `encodeMessage` would return, 50 times faster than encoding the message. */
 export function partLength(message: PacketMessage): number {
   switch (message.type) {
     case 'ping':

@@ -18,7 +18,10 @@ export function recordWith({ replicas = {}, ...others }: Entries): OwnRecord {
   return record
 }
 
-/** Returns the tag of a record with these entries. It has them all, unless they take more than 400 bytes. */
+/**
+ * Returns the record tag for these entries. The tag includes all of the entries, unless they need more
+ * than 400 bytes.
+ */
 export function recordTags(entries: Entries): Tags {
   return { [RECORD_TAG]: recordWith(entries).buildTagValue(400) }
 }

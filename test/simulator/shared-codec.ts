@@ -22,21 +22,21 @@ export interface SharedCodec extends MessageCodec {
 }
 
 /**
- * A message that members exchange instead of bytes. `length` is the number of bytes that it
- * would have.
+ * A message object that members exchange in place of bytes. `length` is the size in bytes that the
+ * message would have if it were encoded.
  */
 type Part = PacketMessage & { readonly length: number }
 
 /**
- * Creates a codec that encodes nothing. Cores only pass parts on and read their lengths, so a
- * part can be the message itself. All views share one record for each member, so that a cluster of
- * ten thousand fits in memory. The real encoding has its own tests.
+ * Creates a codec that skips encoding. The protocol code only passes the parts of a packet along and
+ * reads their lengths, so a part can be the message object itself. All views also share one record per
+ * member, so that a cluster of 10,000 members fits in memory. The real encoding has separate tests.
  */
 export function sharedCodec(): SharedCodec {
   const roll = new Roll()
   /**
-   * After a push/pull, each member creates its own alive message about another. One copy is kept
-   * here for all.
+   * The latest alive message about each member. After a push/pull, every member creates its own alive
+   * messages about the others, and this map lets them share a single copy.
    */
   const announced = new Map<string, AlivePart>()
   const records = new Map<string, MemberInfo>()
@@ -68,8 +68,8 @@ export function sharedCodec(): SharedCodec {
 }
 
 /**
- * Adds the length. Nearly all messages are pings and acks. Their fields are listed, because
- * object spread is slow.
+ * Returns a copy of the message with a `length` field. Nearly all messages are pings and acks, so their
+ * fields are copied explicitly, which is faster than object spread.
  */
 function withLength(message: Exclude<PacketMessage, Alive | Suspect | Dead>, length: number): Part {
   if (message.type === 'ack')
@@ -85,8 +85,8 @@ function withLength(message: Exclude<PacketMessage, Alive | Suspect | Dead>, len
 const asBytes = (part: Part): Uint8Array => part as unknown as Uint8Array
 
 /**
- * A suspect or dead message. It is a class to save memory: a partition creates hundreds of
- * thousands of them.
+ * A suspect or dead message. This is a class to save memory, because a network partition creates
+ * hundreds of thousands of these messages.
  */
 class Accusation {
   readonly type: 'suspect' | 'dead'

@@ -19,31 +19,28 @@ export interface ClusterConfig extends NetworkConfig {
   readonly seed: number
   /** Settings that differ from memberlist's LAN profile. */
   readonly timing?: Partial<ProfileTiming>
-  /**
-   * Starts with a formed cluster: all members know each other, and none has to join. Default:
-   * false.
-   */
+  /** If true, all members know each other from the start, so none has to join. Defaults to false. */
   readonly formed?: boolean
   /**
-   * Runs Serf's core on each member, for statuses, intents, tags and user events. Default:
-   * false.
+   * If true, each member also runs Serf's core, which adds statuses, intents, tags and user events.
+   * Defaults to false.
    */
   readonly serf?: boolean
   /**
-   * Without Serf: the interval at which a member may contact a random failed one. Default: 30
-   * 000, as Serf. 0: never.
+   * How often a member may try to contact a random failed member, in a cluster without Serf. Defaults
+   * to 30 seconds, as in Serf. 0 disables these attempts.
    */
   readonly rejoinIntervalMs?: number
 }
 
 const PORT = 7946
 
-/** Maximum entries in a push/pull. A simulation of this many members does not fit in memory. */
+/** The maximum number of entries in a push/pull. A cluster of this size wouldn't fit in memory. */
 const MEMBERS_MAX = 20_000
 
 /**
- * A cluster of real cores on a simulated network. All members, `m1` to `mN`, are started. They do
- * not know each other yet, unless `formed` is set.
+ * A cluster that runs the real protocol code on a simulated network. The constructor starts all the
+ * members, `m1` to `mN`. They don't know each other yet, unless `formed` is set.
  */
 export class SimulatedCluster implements World {
   readonly clock = new VirtualClock()
@@ -52,15 +49,12 @@ export class SimulatedCluster implements World {
   readonly #config: ClusterConfig
   readonly #hosts = new Map<string, SimulatedMember>()
   readonly #byIp = new Map<string, SimulatedMember>()
-  /** Members that have announced their leave and still run. */
+  /** Members that have announced that they are leaving, but are still running. */
   readonly #leaving = new Set<string>()
   readonly #gone = new Map<string, 'left' | 'failed'>()
   readonly #events: { name: string; audience: WeakSet<SimulatedMember> }[] = []
   readonly #codec = sharedCodec()
-  /**
-   * The member that was checked last. After a failed check, this is the member with the wrong
-   * view.
-   */
+  /** The member that was checked last. After a failed check, it is the member whose view is wrong. */
   #doubted = ''
   /** Called for each change in the view of any member. */
   onChange: ((observer: SimulatedMember, change: MemberChange, member: Member) => void) | undefined
@@ -74,7 +68,7 @@ export class SimulatedCluster implements World {
     if (config.serf !== true) this.#rejoinForEver()
   }
 
-  /** Members whose process runs. A member that leaves is included until its process stops. */
+  /** The members whose process is running, including those that have announced they are leaving. */
   get running(): readonly SimulatedMember[] {
     return [...this.#hosts.values()]
   }
@@ -94,7 +88,7 @@ export class SimulatedCluster implements World {
     return found
   }
 
-  /** Starts a member. A member that starts again has the same address, and no state. */
+  /** Starts or restarts a member. A restarted member keeps its address, but loses its state. */
   start(name: string): SimulatedMember {
     const number = Number(name.slice(1))
     const addr = Uint8Array.of(10, number >> 16, (number >> 8) & 0xff, number & 0xff)
@@ -117,7 +111,7 @@ export class SimulatedCluster implements World {
     return member
   }
 
-  /** Ends a member's process. The member has failed, unless it has announced its leave. */
+  /** Stops a member's process. The member counts as failed, unless `leave` was called first. */
   stop(name: string): void {
     const member = this.#hosts.get(name)
     if (member === undefined) return
@@ -127,19 +121,19 @@ export class SimulatedCluster implements World {
     this.#gone.set(name, this.#leaving.delete(name) ? 'left' : 'failed')
   }
 
-  /** Makes a member announce its leave. Its process still runs. */
+  /** Makes a member announce that it is leaving. Its process keeps running. */
   leave(name: string): void {
     this.#leaving.add(name)
     this.member(name).leave()
   }
 
-  /** @param tell the names of members that are told directly, and not by gossip */
+  /** @param tell the members that are sent the new tags directly, without waiting for gossip */
   setTags(name: string, tags: Tags, tell: readonly string[] = []): void {
     this.member(name).updateMeta(encodeTags(tags), tell)
   }
 
   /**
-   * Sends a user event with Serf. `discord` checks that it reaches all members that run now.
+   * Sends a Serf user event. `discord` checks that the event reaches every member that is running now.
    */
   userEvent(from: string): void {
     const name = `event-${this.#events.length + 1}`
@@ -164,15 +158,15 @@ export class SimulatedCluster implements World {
     return address.port === PORT ? this.#byIp.get(address.ip) : undefined
   }
 
-  /** Returns true if the views of all members are correct. `discordOf` has the rules. */
+  /** Returns true if every member's view is correct. See `discordOf` for the rules. */
   converged = (): boolean => this.discord() === undefined
 
-  /** Describes the first wrong view in a sentence. Undefined if all views are correct. */
+  /** Describes the first incorrect view, or returns undefined if all views are correct. */
   discord(): string | undefined {
     const expected = this.#expected()
     const { present } = expected
-    // The member that was wrong last is checked first. While only a few members are behind, this
-    // saves most checks.
+    // Start with the member whose view was wrong last time. When only a few members are behind, this
+    // avoids most of the checks.
     const first = present.findIndex(({ name }) => name === this.#doubted)
     const observers = first < 0 ? present : [...present.slice(first), ...present.slice(0, first)]
     for (const observer of observers) {
@@ -197,7 +191,7 @@ export class SimulatedCluster implements World {
   }
 
   #form(): void {
-    // Each record is copied once, and not again for each of ten thousand views.
+    // Copy each member's record once, rather than once for each of up to ten thousand views.
     const everybody = this.running.map(({ swim: { local } }) => {
       const { name, addr, ip, port, meta, vsn, incarnation, state, stateChangedAtMs } = local
       return { name, addr, ip, port, meta, vsn, incarnation, state, stateChangedAtMs }
@@ -219,7 +213,7 @@ export class SimulatedCluster implements World {
     if (intervalMs === 0) return
     this.clock.after(intervalMs, () => {
       for (const member of this.running) {
-        // Each member has its own time, as with real processes, which start at different times.
+        // Spread the attempts over the interval, because real processes start at different times.
         this.clock.after(this.random.float() * intervalMs, () => member.rejoin())
       }
       this.#rejoinForEver()

@@ -14,7 +14,7 @@ import type { SharedCodec } from './shared-codec.ts'
 import { SimulatedSerf } from './simulated-serf.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The simulated cluster, as its members use it. */
+/** The parts of the simulated cluster that its members use. */
 export interface World {
   readonly clock: VirtualClock
   readonly random: Random
@@ -33,14 +33,14 @@ const emptyDelegate: Delegate = {
 }
 
 /**
- * Serf's broadcast_timeout. After it, a member leaves even if its leave message was not sent
- * often enough.
+ * Serf's `broadcast_timeout`. After this time, a member leaves even if its leave message hasn't been
+ * retransmitted often enough.
  */
 const LEAVE_TIMEOUT_MS = 5000
 
 /**
- * A member: memberlist's core, optionally Serf's core, and the work that their drivers do on
- * real sockets.
+ * One member of a simulated cluster. It runs memberlist's core and optionally Serf's core, and replaces
+ * the drivers that would connect them to real sockets.
  */
 export class SimulatedMember {
   readonly swim: Swim
@@ -50,9 +50,9 @@ export class SimulatedMember {
   readonly #world: World
   /** Messages that arrived while the member was suspended or slow. */
   readonly #backlog: (() => void)[] = []
-  /** Messages that wait until the member is no longer slow. Then they are sent. */
+  /** Outgoing messages that are held back while the member is slow. */
   readonly #outbox: (() => void)[] = []
-  /** Without Serf: the failed members. They stay here after memberlist has reaped them. */
+  /** The failed members, if Serf isn't running. They stay here after memberlist has reaped them. */
   readonly #failed = new Map<string, Address>()
   #isSuspended = false
   #isSlow = false
@@ -73,9 +73,7 @@ export class SimulatedMember {
     this.#perform(this.swim.tick(clock.nowMs()))
   }
 
-  /**
-   * Adds members as alive, as if all had joined long ago. Used for a cluster that starts formed.
-   */
+  /** Adds `others` as alive members, as if they had joined long ago. Used for the `formed` option. */
   know(others: readonly Member[]): void {
     this.swim.addAliveMembers(others, this.#nowMs)
     if (this.serf === undefined) return
@@ -106,8 +104,8 @@ export class SimulatedMember {
   }
 
   /**
-   * Suspends the process for `forMs`, as SIGSTOP does. Packets wait in the socket, and timers
-   * have no effect.
+   * Suspends the process for `forMs`, like SIGSTOP. In the meantime, incoming packets are queued and
+   * timers have no effect.
    */
   suspend(forMs: number): void {
     this.#isSuspended = true
@@ -120,9 +118,9 @@ export class SimulatedMember {
   }
 
   /**
-   * Makes the member slow at processing messages, as in the experiments of Lifeguard. For
-   * `forMs`, all messages to and from it wait, but its timers run. The member cannot detect
-   * this. It can detect a suspension.
+   * Makes the member slow to process messages, as in the Lifeguard paper's experiments. For `forMs`,
+   * all of its incoming and outgoing messages are held back, but its timers keep running. Unlike a
+   * suspension, the member can't detect this.
    */
   slow(forMs: number): void {
     this.#isSlow = true
@@ -140,8 +138,8 @@ export class SimulatedMember {
   }
 
   /**
-   * Replaces Serf's reconnect in a cluster without Serf. The more members have failed, the likelier
-   * it contacts one.
+   * Stands in for Serf's reconnect logic in a cluster without Serf. The more members have failed, the
+   * more likely this member is to contact one of them.
    */
   rejoin(): void {
     if (this.#failed.size === 0) return
@@ -206,7 +204,7 @@ export class SimulatedMember {
     this.#toPeer('packet', to, peer => peer.#perform(peer.swim.receive(parts, from, peer.#nowMs)))
   }
 
-  /** @param done called when the peer's list has been merged */
+  /** @param done called once this member has merged the peer's member list */
   #pushPull(to: Address, join: boolean, done?: () => void): void {
     const list = this.swim.createPushPull(join)
     this.#toPeer('stream', to, peer => {

@@ -8,7 +8,7 @@ import {
 import { isMemberEvent, SerfCore, type SerfEffect } from '../../src/gossip/serf/index.ts'
 import type { VirtualClock } from './virtual-clock.ts'
 
-/** The functions of memberlist that Serf uses. `SimulatedMember` provides them. */
+/** The memberlist functions that Serf uses. `SimulatedMember` provides them. */
 export interface SerfFloor {
   isAwake(): boolean
   greet(node: string, to: Address): void
@@ -24,12 +24,15 @@ export interface SerfFloor {
 
 const DAY_MS = 86_400_000
 
-/** Serf's core on a simulated member. Also does the work of the driver in a real agent. */
+/** Runs Serf's core on a simulated member, in place of the driver that a real agent uses. */
 export class SimulatedSerf {
   readonly core: SerfCore
-  /** How often each user event was delivered, by its name. */
+  /** How many times each user event was delivered, by event name. */
   readonly delivered = new Map<string, number>()
-  /** Called when Serf's view of a member changes. That can be later than memberlist's, if it flaps. */
+  /**
+   * Called when Serf's view of a member changes. If the member is flapping, this can happen later than
+   * the change in memberlist's view.
+   */
   onChange: ((member: string) => void) | undefined
   readonly #name: string
   readonly #clock: VirtualClock
@@ -74,7 +77,7 @@ export class SimulatedSerf {
     if (this.core.state === 'alive') this.#perform(this.core.broadcastJoin(this.#nowMs))
   }
 
-  /** @param onTransmitted called when the leave message has been sent often enough */
+  /** @param onTransmitted called once the leave message has been retransmitted often enough */
   leave(onTransmitted: () => void): void {
     const options = { prune: false, directTo: [], onTransmitted }
     this.core.state = 'leaving'
@@ -118,7 +121,7 @@ export class SimulatedSerf {
     if (event.kind === 'user') this.delivered.set(event.name, (this.delivered.get(event.name) ?? 0) + 1)
   }
 
-  /** @param address `name/ip:port` */
+  /** @param address in the format `name/ip:port` */
   #reconnect(address: string): void {
     const [, ip = '', port = ''] = /\/([^/:]+):(\d+)$/.exec(address) ?? []
     this.#floor.reconnect({ ip, port: Number(port) })

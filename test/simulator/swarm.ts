@@ -1,29 +1,30 @@
 import { shuffle } from '../../src/base/tools/index.ts'
 import { SimulatedCluster } from './simulated-cluster.ts'
 
-/** One change of the cluster in a random test, such as a crash. */
+/** One change to the cluster during a randomized test, such as a crash. */
 export interface Step {
   readonly step: string
   /** Virtual time until all members agreed again. */
   readonly tookMs: number
 }
 
-/** The result of one seed: the steps, and how long the cluster took to agree again after each. */
+/** The result of one run: its steps, and how long the cluster took to converge after each step. */
 export interface Outcome {
   readonly steps: readonly Step[]
-  /** Undefined if the cluster agreed in time after each step. */
+  /** What went wrong, or undefined if the cluster converged in time after every step. */
   readonly failure?: string
 }
 
 /**
- * Longer than a suspicion in a cluster of a thousand (72 s), two reconnect rounds and a push/pull.
+ * How long the cluster may take to converge. This allows for the suspicion timeout in a cluster of
+ * 1,000 members (72 seconds), two reconnect rounds and a push/pull.
  */
 const CONVERGE_MS = 5 * 60_000
 
 /** The protocol that each member runs: memberlist alone, or Serf on top of memberlist. */
 export type Core = 'memberlist' | 'serf'
 
-/** One random test. The same values give the same run. */
+/** The parameters of one randomized test. The same values give the same run. */
 export interface Swarm {
   readonly members: number
   readonly seed: number
@@ -31,9 +32,9 @@ export interface Swarm {
 }
 
 /**
- * Runs a cluster through joins, packet loss, crashes, leaves, partitions, restarts and changes of
- * tags. The seed decides the order. With Serf, members also send user events, even during a
- * partition, and stopped members return. All members must agree again after each step.
+ * Puts a cluster through joins, packet loss, crashes, leaves, network partitions, restarts and tag
+ * changes, in an order that depends on the seed. With Serf, members also send user events, even during
+ * a partition, and stopped members rejoin. All members must agree again after each step.
  */
 export function swarm({ members, seed, core }: Swarm, onStep?: (step: Step) => void): Outcome {
   const cluster = new SimulatedCluster({ members, seed, serf: core === 'serf' })
@@ -73,7 +74,7 @@ const crash: Act = cluster => {
 const leave: Act = cluster => {
   const gone = some(cluster, 0.1)
   for (const name of gone) cluster.leave(name)
-  cluster.clock.advance(5000) // Serf, too, runs on for a while, so that its leave message can spread
+  cluster.clock.advance(5000) // like Serf, keep running so that the leave message can spread
   for (const name of gone) cluster.stop(name)
   return `${gone.length} leave`
 }
@@ -116,14 +117,14 @@ const event: Act = cluster => {
 const comeBack: Act = cluster => {
   const returning = shuffle([...cluster.gone], cluster.random).slice(0, 10)
   for (const name of returning) {
-    const [seed] = cluster.running // in a small cluster all may have stopped; then this is the first one to return
+    const [seed] = cluster.running // undefined if all members of a small cluster have stopped
     const member = cluster.start(name)
     if (seed !== undefined) member.join(seed.address)
   }
   return `${returning.length} come back`
 }
 
-/** The names of a random share of the running members, at least one. */
+/** Picks a random `share` of the running members, but at least one, and returns their names. */
 function some(cluster: SimulatedCluster, share: number): string[] {
   const names = cluster.running.map(({ name }) => name)
   return shuffle(names, cluster.random).slice(0, Math.max(1, Math.floor(names.length * share)))

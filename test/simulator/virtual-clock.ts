@@ -2,15 +2,15 @@ import type { Clock, Timer } from '../../src/base/tools/index.ts'
 import { type QueuedTimer, TimerQueue } from '../../src/gossip/memberlist/index.ts'
 
 /**
- * A clock for simulations. It jumps from one timer to the next, so hours pass in seconds, always
- * in the same order.
+ * A clock for simulations. It jumps from one timer to the next, so hours of virtual time pass in
+ * seconds, and timers always run in the same order.
  */
 export class VirtualClock implements Clock {
   readonly #alarms = new TimerQueue()
   readonly #wallOriginMs: number
   #nowMs = 0
 
-  /** @param wallOriginMs the wall clock's time at the start. Default: 2026-01-01 */
+  /** @param wallOriginMs the initial wall-clock time. Defaults to 2026-01-01. */
   constructor(wallOriginMs = Date.UTC(2026, 0, 1)) {
     this.#wallOriginMs = wallOriginMs
   }
@@ -28,16 +28,17 @@ export class VirtualClock implements Clock {
   }
 
   /**
-   * Calls `fn` at a given time. With `after`, a rounding error could wake a core too early, with
-   * nothing to do.
+   * Calls `fn` at an absolute time. With `after`, a rounding error could wake the protocol code too
+   * early, when it has nothing to do yet.
    */
   at(timeMs: number, fn: () => void): Timer {
     return new VirtualTimer(this.#alarms.set(timeMs, fn))
   }
 
   /**
-   * Moves to the next timer and runs it, unless it is due after the time `limitMs`. @returns
-   * whether one has run
+   * Advances the clock to the next timer and runs it, unless that timer is due after the time
+   * `limitMs`.
+   * @returns true if a timer ran
    */
   step(limitMs: number): boolean {
     const dueMs = this.#alarms.nextDueMs()
@@ -47,7 +48,7 @@ export class VirtualClock implements Clock {
     return true
   }
 
-  /** Moves the clock forward by `forMs`, and runs all timers that are due until then. */
+  /** Advances the clock by `forMs`, and runs all the timers that become due in that time. */
   advance(forMs: number): void {
     const untilMs = this.#nowMs + forMs
     while (this.step(untilMs));
@@ -56,8 +57,8 @@ export class VirtualClock implements Clock {
 }
 
 /**
- * A class, because 100,000 are created each second. An object with a closure takes a microsecond
- * more under tsx.
+ * This is a class because 100,000 timers are created per second, and under tsx an object with a closure
+ * takes a microsecond longer to create.
  */
 class VirtualTimer implements Timer {
   readonly #alarm: QueuedTimer

@@ -2,7 +2,8 @@
 # sh test/slow/fifty.sh        (npm run test:slow -- fifty)
 # sh test/slow/fifty.sh COMMAND…
 #
-# Boots two bare Debian 12 hosts with 1.5 GiB of memory each, and runs test/slow/fifty.ts, or the command. Needs to be root.
+# Boots two bare Debian 12 hosts with 1.5 GiB of memory each, and runs test/slow/fifty.ts or the given command. Requires
+# root.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -11,7 +12,7 @@ script=test:slow downloads=openssh-server
 
 say 'booting two machines'
 export BOOT_MEMORY=1536M
-# A disk in memory would count for the limit.
+# Keep the hosts' disks in directories, because an in-memory disk would count toward the memory limit.
 BOOT_KEEP=$SITE_FILES/disk-1 boot lb-1 10.0.0.1
 BOOT_KEEP=$SITE_FILES/disk-2 boot web-1 10.0.0.2
 start_authority

@@ -1,6 +1,6 @@
 /**
- * Fifty applications on two small hosts. Five of them misbehave or are attacked at the same time, and the other 45
- * must lose no request. test/slow/fifty.sh boots the hosts.
+ * Runs fifty applications on two small hosts. Five of them misbehave or are attacked at the same time,
+ * and the other 45 must not lose a request. test/slow/fifty.sh boots the hosts.
  */
 import assert from 'node:assert/strict'
 import { execFile } from 'node:child_process'
@@ -17,22 +17,24 @@ import { until } from '../harness/wait.ts'
 import { JobQueue } from '../../src/base/tools/index.ts'
 import type { Alert } from '../../src/cluster/api/index.ts'
 
-/** The folder of test/booted/site.sh. It is /mnt on the hosts. */
+/** The directory that test/booted/site.sh creates. It is mounted at /mnt on the hosts. */
 const FILES = process.env['SITE_FILES'] ?? ''
 const BALANCER = '10.0.0.1'
 const ATTACKER = '10.0.0.66'
 const HOSTS = ['lb-1', 'web-1']
 const FAULTS_MS = 180_000
-/** After a boot, workers and second replicas start last. */
+/** How long to wait after a boot, because workers and second replicas start last. */
 const SETTLE_MS = 30_000
 const RESPONSE_MS_MAX = 30_000
 
-/** The first three have these names because their workers do that. */
+/**
+ * The first three names are also roles of tiny-app.pl, which make the application's worker misbehave.
+ */
 const TROUBLED = ['leak', 'crash', 'flood', 'changing', 'attacked']
 const QUIET = Array.from({ length: 45 }, (_, index) => `shop${index}`)
 
 const deploys = new JobQueue(3)
-await deploy('changing') // sets the hosts up
+await deploy('changing') // the first deploy provisions the hosts
 const others = [...QUIET, ...TROUBLED.filter(name => name !== 'changing')]
 await Promise.all(others.map(name => deploys.run(() => deploy(name, '--canary-time 0'))))
 const agentsBefore = await agentPids()
@@ -76,7 +78,7 @@ rmSync(join(FILES, 'faults'))
 await timeBoot()
 await timeCrashes()
 
-/** Both hosts lose their power. */
+/** Cuts the power to both hosts, and measures the time from boot until all applications serve again. */
 async function timeBoot(): Promise<void> {
   const host = (words: string) => promisify(execFile)('sh', ['-c', words])
   for (const name of HOSTS) await host(`sh test/booted/host.sh cut-power ${name}`)
@@ -89,7 +91,9 @@ async function timeBoot(): Promise<void> {
   console.log(`from a boot until all fifty serve: ${Date.now() - startMs} ms`)
 }
 
-/** Kills all servers of one application after another. */
+/**
+ * Kills all the servers of one application at a time, and measures how long it takes to serve again.
+ */
 async function timeCrashes(): Promise<void> {
   await sleep(SETTLE_MS)
   const timesMs: number[] = []
@@ -145,7 +149,10 @@ async function deployAgainAndAgain(): Promise<void> {
   for (; !signal.aborted; counts.deploys++) await deploy('changing')
 }
 
-/** Sends a request each second: GETs and POSTs, to both names, on a kept connection and on new ones. */
+/**
+ * Sends one request per second, mixing GETs and POSTs, both domains, and a keep-alive connection with
+ * new connections.
+ */
 async function visit(name: string, index: number): Promise<void> {
   const kept = new Agent({ keepAlive: true })
   await sleep(index * 20)
@@ -163,7 +170,7 @@ async function visit(name: string, index: number): Promise<void> {
   kept.destroy()
 }
 
-/** @returns the status and the body */
+/** Sends an HTTPS request, and returns the response's status code followed by its body. */
 function send(host: string, method: string, agent: Agent | false): Promise<string> {
   const options = { host: BALANCER, servername: host, headers: { host }, method, agent }
   return new Promise((resolve, reject) => {
@@ -175,7 +182,9 @@ function send(host: string, method: string, agent: Agent | false): Promise<strin
   })
 }
 
-/** One address keeps 200 POSTs open that send a byte each 5 s, and 1,000 connections that send nothing. */
+/**
+ * From one IP address, holds open 200 POSTs that send one byte every 5 s, and 1,000 idle connections.
+ */
 async function attack(): Promise<void> {
   const from = { host: BALANCER, localAddress: ATTACKER }
   const post = 'POST / HTTP/1.1\r\nHost: attacked.org\r\nContent-Length: 200000\r\n\r\n'

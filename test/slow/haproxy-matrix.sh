@@ -20,7 +20,7 @@ if [ "${MUSTER_MATRIX_INSIDE:-}" = '' ]; then
   [ "$MUSTER_MATRIX_INSIDE" = 0 ] || inside="-U -r $inside"
   # shellcheck disable=SC2086 # several words
   if unshare $inside true 2>/dev/null; then
-    # The outer shell of the namespace stays, as its first process: it reaps what its descendants leave.
+    # The outer shell stays as the namespace's first process, so that it reaps orphaned processes.
     exec unshare $inside sh -c 'sh test/slow/haproxy-matrix.sh "$@"; exit $?' matrix "$@"
   fi
   say 'namespaces are not available, so some processes may be left behind if this command is killed'
@@ -29,11 +29,11 @@ fi
 package=haproxy program=usr/sbin/haproxy script='test:slow -- haproxy-matrix' inside_id=$MUSTER_MATRIX_INSIDE
 . scripts/debian-root.sh
 template=slots
-exec 3>&1 # where output goes that is also looked at
+exec 3>&1 # lets copy_to_3 print output that is also being captured
 trap 'exit 130' INT
 trap 'exit 143' TERM HUP
 
-# --- what is run on it -----------------------------------------------------------------------------------------------
+# --- the checks for each HAProxy version -----------------------------------------------------------------------------
 
 copy_to_3() {
   while IFS= read -r line; do
@@ -42,12 +42,12 @@ copy_to_3() {
   done
 }
 
-# The last row of the act table in words.
+# Summarizes the `total` row of the demo's results table.
 say_total() {
   printf '%s\n' "$1" | awk '$1 == "total" { print $3 " requests, lost " $4 ", doubled " $5 ", unknown " $6 }'
 }
 
-# Tests and act table with the haproxy that is first in PATH. Adds a line to $summary.
+# Runs the tests and the demo with the first haproxy in PATH, and adds a line to $summary.
 examine() {
   version=$(haproxy -v | sed -n 's/^HA-*Proxy version \([^ ]*\).*/\1/p')
   haproxy -v | head -n 1
@@ -58,7 +58,7 @@ examine() {
   acts=FAILED
   case $output in *'
 passed: '*) case $counts in *' lost 0, doubled 0, '*) acts=passed ;; esac ;; esac
-  # That the demo found this very HAProxy, and not the one of the system.
+  # Check that the demo used this version of HAProxy, rather than the system's.
   case $output in *", HAProxy $version
 "*) ;; *) acts="FAILED, it did not run on $version" ;; esac
   summary="$summary$1: HAProxy $version: tests $tests; acts of $template $acts${counts:+: $counts}

@@ -1,9 +1,10 @@
 #!/bin/sh
 # sh test/slow/serf-matrix.sh [suite… [-- test…]]        (npm run test:slow -- serf-matrix)
 #
-# The mixed clusters, and everything else that runs beside a real Serf agent, with the `serf` of other Debian releases: 0.10.1
-# of Debian 13 (trixie) unless suites are named; `host` is the one installed here. Tests are the mixed ones, or those named
-# after `--`. The root of a release is made by debian-root.sh. Exit code 0: every suite passed its tests.
+# Runs the tests that involve a real Serf agent, such as the mixed clusters, with the `serf` of other Debian releases.
+# The default suite is Debian 13 (trixie, Serf 0.10.1), and the suite `host` uses the `serf` installed on this machine.
+# To run other tests, name them after `--`. debian-root.sh installs each release. Exits with status 0 if the tests
+# passed on every release.
 set -eu
 cd "$(dirname "$0")/../.."
 
@@ -36,7 +37,7 @@ for suite in ${suites:-trixie}; do
       continue
     }
     PATH=$cache/$suite/${wrapper%/*}:$path
-    # What it prints for a version is 0.8.2-dev, whatever it is.
+    # Ask dpkg, because `serf` always reports its version as 0.8.2-dev.
     version=$(dpkg-query --admindir="$cache/$suite/var/lib/dpkg" -W -f '${Version}' serf)
   fi
   say "serf $version of $suite: $(command -v serf)"

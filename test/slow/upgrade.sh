@@ -1,8 +1,9 @@
 #!/bin/sh
 # sh test/slow/upgrade.sh [COMMIT]        (npm run test:slow -- upgrade)
 #
-# Builds an earlier version of the agent from git in previous-version.tmp, and runs the tests that replace agents of that
-# version by agents of this one, and back. The default is the newest tag. Until there is one, it is this commit.
+# Builds an earlier version of the agent from Git in previous-version.tmp, and runs the tests that upgrade agents from
+# that version to the current one and downgrade them again. COMMIT defaults to the newest tag, or to HEAD if there are
+# no tags.
 set -eu
 cd "$(dirname "$0")/../.."
 

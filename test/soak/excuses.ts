@@ -1,10 +1,13 @@
-/** The failures that Muster cannot prevent, and how many of each kind a soak may have (docs/decisions/0056). Pure. */
+/**
+ * Defines the *excuses*: the kinds of failure that Muster cannot prevent, and how many of each kind a
+ * soak test may have (docs/decisions/0056). Does no I/O.
+ */
 import type { Act, History } from './history.ts'
 
-/** The faults that take a host away from the others. */
+/** The faults that cut a host off from the other hosts. */
 export const CUTS: readonly Act['kind'][] = ['power-loss', 'split', 'freeze']
 
-/** Each excuse, with the number of failures that it may explain in a history. */
+/** For each excuse, computes the maximum number of failures that it may explain in a history. */
 export const BUDGETS = {
   'two holders of the address': history => trafficAt(onBalancers(history, ['split']), 5, history),
   'open at a clock step': history => trafficAt(onBalancers(history, ['clock-jump']), 1, history),
@@ -19,23 +22,26 @@ export const BUDGETS = {
   'log line on a full disk': history => trafficAt(ofKinds(history, ['full-disk']), 15, history),
   'log line dropped by HAProxy': ({ requests }) => Math.ceil(requests.length / 1_000),
   'scheduled run missed or doubled': ({ minutes }) => Math.ceil(minutes / 4),
-  // The operator repeats a failed command once, when no fault is active.
+  // The operator retries a failed command once, when no fault is active, so at most half may fail.
   'command hit by a fault': ({ acts }) => Math.floor(acts.filter(mustSucceed).length / 2),
 } satisfies Record<string, (history: History) => number>
 
 export type Excuse = keyof typeof BUDGETS
 
-/** True for an operator's command, unless it deploys a bad version. */
+/** True if the act is an operator's command, unless the command deploys a deliberately bad version. */
 export function mustSucceed({ status, version = '' }: Act): boolean {
   return status !== undefined && !version.includes('-')
 }
 
-/** True for the deploy of a version that answers 500. */
+/** True if the act deploys a version that responds with status 500. */
 export function answersErrors({ version = '' }: Act): boolean {
   return version.endsWith('-errors')
 }
 
-/** Returns the requests of so many seconds for each act, at the mean rate during that act. So a surge raises a budget. */
+/**
+ * Returns the number of requests in `seconds` seconds of traffic per act, at the average request rate
+ * during that act. A traffic surge therefore raises the budget.
+ */
 function trafficAt(acts: readonly Act[], seconds: number, { requests }: History): number {
   const rates = acts.map(
     ({ startMs, endMs }) =>

@@ -1,30 +1,33 @@
-/** What a soak records. All times are ms of the soak's own clock, which does not jump. */
+/** What a soak test records. Times are in milliseconds on the test's own clock, which never jumps. */
 
 export interface Span {
   readonly startMs: number
   readonly endMs: number
 }
 
-/** A request, as its visitor saw it. */
+/** A request, as the client saw it. */
 export interface Request extends Span {
   readonly id: string
   readonly application: string
   readonly method: 'GET' | 'POST'
-  /** The time at which its connection was opened. */
+  /** When the request's connection was opened. */
   readonly openedMs: number
-  /** The balancer that had the shared address at that time. */
+  /** The load balancer that held the virtual IP when the connection was opened. */
   readonly balancer: string | undefined
-  /** The status of a complete response, or the error of the connection. 0: the response to another request. */
+  /**
+   * The status code of a complete response, or the connection's error. 0 means that the client received
+   * the response to a different request.
+   */
   readonly result: number | string
 }
 
-/** A request, as the application saw it. The application writes this outside of its host. */
+/** A request, as the application saw it. The application writes this record outside its host. */
 export interface Execution {
   readonly id: string
   readonly host: string
   readonly pid: number
   readonly version: string
-  /** Only for a run of the scheduled service, which has the id `tick`: its start. */
+  /** When a run of the scheduled service started. Only those runs, whose `id` is `tick`, have it. */
   readonly monotonicMs?: number
 }
 
@@ -42,12 +45,12 @@ export interface Act extends Span {
     | 'deploy'
     | 'upgrade'
     | 'key-change'
-  /** The hosts that it hits. For a deploy: those that it has skipped. */
+  /** The hosts that a fault affects, or the hosts that a deploy skipped. */
   readonly hosts: readonly string[]
   readonly application?: string
-  /** `7` is good. `7-crash` does not start, and `7-errors` answers 500. */
+  /** For example, `7` is a good version, `7-crash` doesn't start, and `7-errors` responds with 500. */
   readonly version?: string
-  /** The replica that hangs. */
+  /** The process ID of the replica that hangs. */
   readonly pid?: number
   /** The exit status of a command. */
   readonly status?: number
@@ -55,33 +58,39 @@ export interface Act extends Span {
 
 /** A record in the log server's file. */
 export interface LogRecord {
-  /** By the clock of its host. */
+  /** The time according to the clock of the host that wrote the record. */
   readonly atMs: number
   readonly host: string
   readonly dataset: string
-  /** The request that it is about. */
+  /** The ID of the request that the record is about. */
   readonly id: string | undefined
-  /** In the access log: the host of the last server that was tried. */
+  /** For an access log record, the host of the last server that was tried. */
   readonly server: string | undefined
 }
 
 export interface Usage {
   readonly host: string
-  /** Of the agent. */
+  /** The agent's resident memory. */
   readonly memoryMib: number
   readonly descriptors: number
-  /** Muster's folders and the temporary ones, without logs, which grow up to their limits, and the database's one copy. */
+  /**
+   * The size of Muster's directories and the temporary directories. Logs are excluded, because they
+   * keep growing until they reach their limits.
+   */
   readonly diskMib: number
 }
 
-/** A host after the faults. All but `doctor` comes from the kernel and the disk. */
+/** A host's state after the faults. Everything except `doctor` comes from the kernel and the disk. */
 export interface HostState {
   readonly name: string
   readonly holdsAddress: boolean
   readonly replicas: readonly { application: string; service: string; version: string }[]
-  /** The output of `muster doctor`, if it has failed. */
+  /** The output of `muster doctor`, if it failed. */
   readonly doctor: string | undefined
-  /** The other processes of Muster's unit, the running containers, the nft tables, and the temporary files. */
+  /**
+   * What the judge checks for leftovers: the processes in Muster's unit other than the replicas,
+   * running containers, nftables tables and temporary files.
+   */
   readonly inventory: readonly string[]
 }
 
@@ -100,38 +109,47 @@ export const EDITS = [
   'rollback',
 ] as const
 
-/** A change of the application with data, and the end of its command. */
+/**
+ * A change to `orders`, the application that has data, and the outcome of the command that applied it.
+ */
 export interface Edit extends Span {
   readonly kind: (typeof EDITS)[number]
   readonly status: number
-  /** Their codes. */
+  /** The codes of the refusals that the command reported. */
   readonly refusals: readonly string[]
-  /** True if the damaging image has deleted the database's tables. */
+  /** True if the damaging image ran and deleted the database's tables. */
   readonly hasDamaged?: boolean
 }
 
-/** The history of the application with data. It is apart from the requests and acts, so that it raises no budget. */
+/**
+ * The history of `orders`, the application that has data. It is kept separate from the requests and
+ * acts, so that it doesn't raise any excuse's budget.
+ */
 export interface Ledger {
-  /** A write is confirmed if its visitor has got the status 200. */
+  /** A write is confirmed if the client received status 200. */
   readonly writes: { store: Store; number: number; atMs: number; isConfirmed: boolean }[]
   readonly edits: Edit[]
-  /** The numbers that each store has after the last write. */
+  /** The row numbers that each store contains after the last write. */
   rows?: Partial<Record<Store, readonly number[]>> | undefined
 }
 
 export interface History {
-  /** The planned time of the faults. The judge demands work in proportion to it. */
+  /** The planned duration of the faults. The judge requires an amount of work proportional to it. */
   readonly minutes: number
   readonly balancers: readonly string[]
   readonly services: readonly { application: string; service: string; replicas: number }[]
-  /** Only on rented servers. `monotonicMs` of a run, plus this, is its time. */
+  /** Add this to a scheduled run's `monotonicMs` to get its time. Set only with `--rented`. */
   readonly monotonicZeroMs?: number | undefined
   readonly requests: Request[]
   readonly acts: Act[]
   readonly ledger: Ledger
-  /** The times at which the visitors have learned of a new holder of the shared address. */
+  /** The times at which the clients learned that another load balancer holds the virtual IP. */
   readonly moves: { atMs: number; balancer: string }[]
-  /** With `application`, it is the status in that folder on the laptop, and `atMs` is the start of the command. */
+  /**
+   * The statuses that Muster reported. An entry with `application` comes from running `muster status`
+   * in that application's directory on the operator's machine, and its `atMs` is when the command
+   * started.
+   */
   readonly statuses: {
     atMs: number
     balancer: string
@@ -139,7 +157,7 @@ export interface History {
     application?: string
     endMs?: number
   }[]
-  /** In the order of time. */
+  /** In chronological order. */
   readonly usage: Usage[]
   executions: readonly Execution[]
   logs: readonly LogRecord[]

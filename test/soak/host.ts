@@ -3,7 +3,7 @@ import { ADDRESS, Host as BootedHost } from '../booted/host.ts'
 import { sh } from '../booted/shell.ts'
 import type { HostState, Usage } from './history.ts'
 
-/** Gives Muster a clock that /etc/faketimerc moves. */
+/** A script that gives Muster a fake clock, whose offset is read from /etc/faketimerc. */
 const FAKE_CLOCK = `apt-get install -qq -y --no-install-recommends libfaketime
 ln -s /mnt/$(hostname).clock /etc/faketimerc
 cat >/etc/systemd/system/muster.service.d/clock.conf <<END
@@ -12,31 +12,34 @@ Environment=LD_PRELOAD=$(echo /usr/lib/*/faketime/libfaketimeMT.so.1)
 Environment=FAKETIME_DONT_FAKE_MONOTONIC=1 FAKETIME_FORCE_MONOTONIC_FIX=0 FAKETIME_CACHE_DURATION=1 NO_FAKE_STAT=1
 END`
 
-/** A booted host, with the faults and the checks of the soak. */
+/** A booted host, extended with the soak test's faults and checks. */
 export class Host extends BootedHost {
-  /** Its address in the cluster. That of the tunnel is known after the first deploy. */
+  /** The host's IP address in the cluster. A tunnel address is known only after the first deploy. */
   get clusterIp(): string {
     const path = `${this.disk}/upper/etc/muster/tunnel.json`
     return existsSync(path) ? JSON.parse(readFileSync(path, 'utf8')).self.ip : this.ip
   }
 
-  /** Moves the clock of Muster's processes. @param offset as libfaketime takes it, such as `-2h` */
+  /** Shifts the clock of Muster's processes. @param offset in libfaketime's format, such as `-2h` */
   async setClock(offset: string): Promise<void> {
     writeFileSync(`${this.disk}.next`, `${offset}\n`)
     renameSync(`${this.disk}.next`, `${this.disk}.clock`)
-    // HAProxy's workers have their own root. Only a running balancer has it.
+    // HAProxy's workers run in a chroot, so they need their own copy of the file. The chroot exists
+    // only on a running load balancer.
     await this.run(
       'cd /run/muster/chroot && install -Dm 644 /etc/faketimerc etc/next && mv etc/next etc/faketimerc',
     )
   }
 
-  /** Lets `setClock` work. Call it before the first deploy. */
+  /** Installs the fake clock that `setClock` needs. Call it before the first deploy. */
   async fakeClock(): Promise<void> {
     await this.setClock('+0')
     await this.sh(FAKE_CLOCK)
   }
 
-  /** Stops or continues all processes. They get no signal. */
+  /**
+   * Freezes or thaws all of the host's processes through their cgroup, without sending them a signal.
+   */
   setFrozen(isFrozen: boolean): void {
     const group = /^0::(\/[^/\n]+)/m.exec(readFileSync(`/proc/${this.pid}/cgroup`, 'utf8'))?.[1]
     const top = existsSync('/sys/fs/cgroup/unified') ? '/sys/fs/cgroup/unified' : '/sys/fs/cgroup'

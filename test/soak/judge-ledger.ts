@@ -1,13 +1,16 @@
-/** Judges the application with data. It may be down, but a missing row has no excuse. Pure. */
+/**
+ * Judges `orders`, the application that has data. It is allowed to be down, but a missing row is never
+ * excused. Does no I/O.
+ */
 import { EDITS, type Edit, type History, type Ledger, STORES } from './history.ts'
 
-/** A quarter of the rows that a store gets while it is up. */
+/** A quarter of the rows that a store receives while it is up. */
 const ROWS_PER_MINUTE_MIN = 60
 const MINUTES_PER_COMPLETE_EDIT_MAX = 4
-/** A soak of this length needs each kind of edit. */
+/** A soak test that lasts at least this long must exercise every kind of edit. */
 const ALL_EDITS_MINUTES = 20
 
-/** @returns the violations */
+/** Checks the rows and the edits of `orders`, and returns the violations. */
 export function checkLedger(history: History): string[] {
   const { minutes, ledger } = history
   const demand = (what: string, { length }: readonly unknown[], share: number) => {
@@ -32,7 +35,7 @@ export function checkLedger(history: History): string[] {
   ]
 }
 
-/** Each confirmed row must be there, and no row twice. @returns the violations */
+/** Checks that every confirmed row exists and that no row exists twice, and returns the violations. */
 export function checkRows({ writes, rows }: Ledger): string[] {
   if (rows === undefined) return ['the rows were not read']
   return STORES.flatMap(store => {
@@ -49,18 +52,18 @@ export function checkRows({ writes, rows }: Ledger): string[] {
   })
 }
 
-/** The operator aims at one complete edit more than the judge demands. True while he has fewer. */
+/** True until the operator has completed one more edit than the judge requires. */
 export function needsCompleteEdit({ edits }: Ledger, minutes: number): boolean {
   return edits.filter(({ status }) => status === 0).length < minutes / MINUTES_PER_COMPLETE_EDIT_MAX + 1
 }
 
-/** Lists the kinds of edit that a soak of this length still needs. */
+/** Lists the kinds of edit that a soak test of this length must still exercise. */
 export function missingEdits({ minutes, ledger }: History): Edit['kind'][] {
   const needed = minutes >= ALL_EDITS_MINUTES ? EDITS : (['rename-database'] as const)
   return needed.filter(kind => !ledger.edits.some(edit => edit.kind === kind && hasRun(edit)))
 }
 
-/** True if an edit has tested a rule about data. A host that was away proves nothing. */
+/** True if an edit exercised a rule about data. Failing because a host was down proves nothing. */
 export function hasRun({ kind, status, refusals, hasDamaged = false }: Edit): boolean {
   if (kind === 'damaging-image') return hasDamaged
   return status === 0 || refusals.some(code => code.startsWith('volume-'))

@@ -1,40 +1,49 @@
-/** Checks a recorded history against Muster's promises, as Jepsen's checkers do. Pure. It shares no code with the agent. */
+/**
+ * Checks a recorded history against Muster's guarantees, as Jepsen's checkers do. It does no I/O, and
+ * shares no code with the agent.
+ */
 import { answersErrors, BUDGETS, CUTS, type Excuse, mustSucceed } from './excuses.ts'
 import type { Act, Execution, History, Request, Span } from './history.ts'
 import { checkLedger } from './judge-ledger.ts'
 
-/** The cluster needs up to this time to notice that a host is lost, or that it is back. */
+/** The longest time that the cluster needs to notice that a host has failed or returned. */
 export const DETECTION_MS = 15_000
-/** After this time, the other balancer has the address. */
+/** The longest time that the other load balancer needs to take over the virtual IP. */
 const FAILOVER_MS = { keepalived: 3_000, hook: 6_000 }
 const MINUTE_MS = 60_000
-/** After this time, a balancer without servers has lost its visitors to one that announces the address. */
+/**
+ * The time allowed for clients to move from a load balancer that has no servers to the one that
+ * announces the virtual IP.
+ */
 const ANNOUNCED_MS = 10_000
-/** So many failures of an application within `spanMs` are an alert, which needs up to `lateMs` to fire. */
+/**
+ * This many failed requests to an application within `spanMs` must raise an alert, which may take up to
+ * `lateMs` to fire.
+ */
 const ALERT = { failures: 5, spanMs: 5_000, lateMs: 10_000 }
-/** No status may be `ok` after a name has had no good response for this long. */
+/** The status must not be `ok` once an application has had no successful response for this long. */
 const OUTAGE_MS = 30_000
-/** A power loss can cost the log lines of this time. */
+/** A power loss can lose the log lines that were written within this time. */
 const UNSYNCED_MS = 5_000
-/** An agent reports dropped lines at most each 10 s. */
+/** An agent reports dropped log lines at most once every 10 s. */
 const DROP_REPORT_MS = 15_000
-/** The median of the last third of the run may exceed that of the middle third by this much. */
+/** How much the median of the run's last third may exceed the median of its middle third. */
 const GROWTH_MAX = { memoryMib: 20, descriptors: 15, diskMib: 5 } as const
 /** Half of the usual traffic. */
 const GOOD_REQUESTS_PER_MINUTE_MIN = 600
-/** The operator makes a good deploy about every three minutes. */
+/** The operator deploys a good version about every three minutes. */
 const MINUTES_PER_GOOD_DEPLOY_MAX = 6
 
 export interface Verdict {
-  /** Each broken promise, in words. */
+  /** A description of each broken guarantee. */
   readonly violations: string[]
-  /** The deploys that have worked, without the first one of each application. */
+  /** The number of successful deploys, not counting each application's first deploy. */
   readonly goodDeploys: number
   /** Each kind of excuse, with the number of failures that it explains. */
   readonly excuses: { readonly excuse: string; readonly used: number; readonly budget: number }[]
 }
 
-/** Something that went wrong. Without an excuse, it is a violation. */
+/** Something that went wrong. It counts as a violation unless it has an excuse. */
 interface Failure {
   readonly text: string
   readonly excuse?: Excuse | undefined
@@ -59,7 +68,7 @@ export function judge(history: History): Verdict {
   return { violations, goodDeploys: goodDeploysOf(history).length, excuses }
 }
 
-/** Checks the hosts after the faults. @returns the violations */
+/** Checks the state of the hosts after the faults, and returns the violations. */
 export function checkEnd(history: History): string[] {
   const { before, after, balancers, services } = history
   const violations: string[] = []
@@ -95,7 +104,9 @@ export function checkEnd(history: History): string[] {
   return violations
 }
 
-/** A soak in which little has worked proves nothing, even if each failure has an excuse. */
+/**
+ * Requires a minimum of successful work, without which a run proves nothing, even with valid excuses.
+ */
 function checkWork(history: History): string[] {
   const { minutes, requests } = history
   const deploys = goodDeploysOf(history)
@@ -146,7 +157,8 @@ function checkRequests(history: History): Failure[] {
 
 /**
  * Finds the exception to "no request is lost" that explains a failed request.
- * @param server the host of the last attempt, from the access log. A frozen host records no execution
+ * @param server the host of the last attempt, according to the access log. It is needed because a
+ * frozen host doesn't record an execution
  */
 function excuseForRequest(
   request: Request,
@@ -177,11 +189,15 @@ function excuseForRequest(
   return hits.length > 1 ? 'GET on two failed servers' : undefined
 }
 
-/** HAProxy 2.6 can miss a step of the clock. Then all its timeouts end at once. libfaketime takes up to 2 s for a step. */
+/**
+ * HAProxy 2.6 can fail to detect a clock jump, in which case all its timeouts expire at once.
+ * libfaketime takes up to 2 s to apply a jump.
+ */
 function wasOpenAtClockStep(request: Request, { acts, requests }: History): boolean {
   const isTimeoutBeside = ({ result, balancer, endMs }: Request) =>
     result === 504 && balancer === request.balancer && Math.abs(endMs - request.endMs) < 100
-  // The queue's timeout gives 503. A request waits there only while others are open on the servers.
+  // A queue timeout results in a 503. A request is queued only while others are open on the servers, so
+  // a 503 counts only if another request got a 504 at the same time.
   const isTimeout = request.result === 504 || (request.result === 503 && requests.some(isTimeoutBeside))
   if (typeof request.result === 'number' && !isTimeout) return false
   return acts
@@ -195,8 +211,9 @@ function separates({ kind, hosts }: Act, server: string, balancer: string): bool
 }
 
 /**
- * True if a split between the balancers explains a failure. If both have servers, connections break until
- * it ends. A balancer without servers may keep visitors only at first.
+ * True if a network partition between the load balancers explains a failure. If both of them can reach
+ * servers, connections may break until the partition ends. A load balancer without servers may keep its
+ * clients only at the start of the partition.
  */
 function hadTwoHolders({ result, openedMs, endMs, balancer }: Request, history: History): boolean {
   return history.acts.some(act => {
@@ -208,7 +225,10 @@ function hadTwoHolders({ result, openedMs, endMs, balancer }: Request, history: 
   })
 }
 
-/** True if the connection was open when its balancer failed, or when a fault of a balancer moved the address. */
+/**
+ * True if the connection was open when its load balancer failed, or when a fault on a load balancer
+ * moved the virtual IP.
+ */
 function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: History): boolean {
   const failoverMs = FAILOVER_MS[history.monotonicZeroMs === undefined ? 'keepalived' : 'hook']
   const wasOpenAt = (atMs: number) => openedMs <= atMs + failoverMs && atMs <= endMs + failoverMs
@@ -228,7 +248,10 @@ function hasLostBalancer({ openedMs, endMs, balancer = '' }: Request, history: H
     )
 }
 
-/** True if a balancer has answered several requests with 5xx, and has said only `ok` since. A single failure is no alert. */
+/**
+ * True if a load balancer answered several requests with 5xx, but kept reporting the status `ok`. A
+ * single failure doesn't have to raise an alert.
+ */
 function wasCalledOk(
   { application, endMs, balancer }: Request,
   { statuses, requests }: History,
@@ -253,7 +276,10 @@ function wasCalledOk(
   )
 }
 
-/** Visitors who never arrive are in no counter. So this goes only by what they got, and has no excuse. */
+/**
+ * Checks that the status was never `ok` during an outage. Requests that never arrive don't appear in
+ * any of Muster's counters, so this relies only on what the clients received, and allows no excuse.
+ */
 function checkStatuses({ statuses, requests }: History): string[] {
   return [...new Set(requests.map(({ application }) => application))].flatMap(name => {
     const own = requests.filter(({ application }) => application === name)
@@ -274,7 +300,10 @@ function checkStatuses({ statuses, requests }: History): string[] {
   })
 }
 
-/** Explains why a host has not shipped its line about a request. Except after a power loss, it must have reported the gap. */
+/**
+ * Finds the excuse for a host not shipping its log line about a request. Except after a power loss, the
+ * host must have reported the gap.
+ */
 function excuseForLine(request: Request, host: string, { acts, logs }: History): Excuse | undefined {
   const faults = acts.filter(({ hosts }) => hosts.includes(host))
   const isNear = (act: Act) => Math.abs(act.startMs - request.endMs) < UNSYNCED_MS
@@ -294,7 +323,7 @@ function excuseForLine(request: Request, host: string, { acts, logs }: History):
   )
     return 'log line on a full disk'
   const soon = { startMs: request.startMs, endMs: request.endMs + DROP_REPORT_MS }
-  // A record has the time of its host.
+  // A record's time comes from its host's clock, so it can't be trusted during a clock jump.
   const hasWrongClock = faults.some(act => act.kind === 'clock-jump' && overlap(act, soon))
   return hasReported('dropped', hasWrongClock ? { startMs: -Infinity, endMs: Infinity } : soon)
     ? 'log line dropped by HAProxy'
@@ -302,8 +331,9 @@ function excuseForLine(request: Request, host: string, { acts, logs }: History):
 }
 
 /**
- * Each minute has one run of the scheduled service. It can have two if a host was cut off, or had a wrong clock.
- * Only a wrong clock, or a full disk, may cost a run: some host of the service was always alive.
+ * Checks that the scheduled service ran exactly once per minute. It may run twice if a host was cut off
+ * or had a wrong clock. Only a wrong clock or a full disk excuses a missed run, because at least one of
+ * the service's hosts was always alive.
  */
 function checkRuns({ monotonicZeroMs, executions, requests, acts, balancers }: History): Failure[] {
   if (monotonicZeroMs === undefined) return []
@@ -335,7 +365,10 @@ function checkRuns({ monotonicZeroMs, executions, requests, acts, balancers }: H
   return failures
 }
 
-/** With a hook, the smaller side of a split can take the visitors once, and the larger one takes them back. */
+/**
+ * With a failover hook, a network partition may move the clients at most twice: once to its smaller
+ * side, and once back to the larger side.
+ */
 function checkMoves({ monotonicZeroMs, acts, moves }: History): string[] {
   if (monotonicZeroMs === undefined) return []
   return acts.flatMap(({ kind, startMs, endMs }) => {
@@ -346,7 +379,9 @@ function checkMoves({ monotonicZeroMs, acts, moves }: History): string[] {
   })
 }
 
-/** A command must work, unless a fault has hit it. And a bad version is never complete. */
+/**
+ * A command must succeed unless a fault affected it, and the deploy of a bad version must always fail.
+ */
 function checkCommands(history: History): Failure[] {
   return history.acts.flatMap((act): Failure | [] => {
     const what = `${act.kind} ${act.version ?? ''} at ${timeOf(act.startMs)}`
@@ -361,10 +396,10 @@ function checkCommands(history: History): Failure[] {
   })
 }
 
-/** True if a fault can make a command fail. Lost packets, a surge and a wrong clock never can. */
+/** True if the fault can make the command fail. Packet loss, a surge and a wrong clock never can. */
 function canFail(fault: Act, command: Act, { executions }: History): boolean {
   const isSkipped = fault.hosts.every(host => command.hosts.includes(host))
-  // A skipped host disturbs a deploy only until the cluster has noticed its loss.
+  // A skipped host disturbs a deploy only until the cluster notices that the host has failed.
   if (CUTS.includes(fault.kind))
     return overlap(command, {
       ...fault,
@@ -376,7 +411,10 @@ function canFail(fault: Act, command: Act, { executions }: History): boolean {
   return fault.kind === 'full-disk' || (fault.kind === 'hang' && executions.some(isNewReplica))
 }
 
-/** Returns the version of the last deploy that said that it worked. A later good one may have worked, too. */
+/**
+ * Returns the versions that may be running: that of the last deploy that reported success, and any
+ * later good version, whose deploy may have taken effect even though it reported a failure.
+ */
 function possibleVersions(application: string, { acts }: History): (string | undefined)[] {
   const deploys = acts.filter(
     act => act.application === application && act.version?.includes('-') === false,

@@ -1,4 +1,4 @@
-/** The two applications without data, on the operator's computer. */
+/** Defines the two stateless applications, and writes their repositories on the operator's machine. */
 import { writeFileSync } from 'node:fs'
 import { ADDRESS } from '../booted/host.ts'
 import { folderOf } from '../booted/laptop.ts'
@@ -7,7 +7,7 @@ import { sh } from '../booted/shell.ts'
 import type { Host } from './host.ts'
 
 export const APPLICATIONS = ['shop', 'blog'] as const
-/** `replicas` is the minimum, which the usual traffic does not exceed. */
+/** `replicas` is the minimum number of replicas, which is enough for the usual traffic. */
 export const SERVICES = [
   { application: 'shop', service: 'web', replicas: 3 },
   { application: 'shop', service: 'jobs', replicas: 1 },
@@ -18,9 +18,9 @@ export interface Site {
   readonly balancers: readonly Host[]
   readonly servers: readonly Host[]
   readonly logUrl: string
-  /** Takes a protection out, to show that the judge can fail. */
+  /** Allows POSTs to be retried, which is unsafe, to show that the judge can fail a run. */
   readonly retriesPosts: boolean
-  /** True for rented servers. `shop` then has the hook, and a service that runs each minute. */
+  /** True for rented servers. `shop` then has a failover hook, and a service that runs every minute. */
   readonly isRented: boolean
 }
 
@@ -33,7 +33,7 @@ export async function writeApplications(site: Site): Promise<void> {
   }
 }
 
-/** Returns the settings that are the same in each application's file. */
+/** Returns the settings that are the same in every application's `muster.yaml`. */
 export function siteSettingsOf({ balancers, logUrl, isRented }: Site) {
   return {
     balancers: balancers.map(({ ip }) => ip),

@@ -1,4 +1,4 @@
-/** `npm run soak`: a long run of a deployed site, under faults that are drawn from a seed. Needs root. */
+/** `npm run soak`: runs a deployed site for a long time under seeded random faults. Requires root. */
 import { spawnSync } from 'node:child_process'
 import { readFileSync } from 'node:fs'
 import { parseArgs } from 'node:util'

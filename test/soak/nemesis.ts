@@ -14,11 +14,12 @@ import { USUAL_RATE, type Visitors } from './visitors.ts'
 type Step = (random: Random) => Promise<unknown>
 
 /**
- * Makes the faults, and plays the operator; the name is Jepsen's. Its lanes run side by side, so their acts
- * overlap. One lane has all faults that take a whole host, so one balancer and two other hosts always remain.
+ * Injects the faults and plays the operator. The name comes from Jepsen. The acts are grouped into
+ * *lanes* that run concurrently, so acts overlap. All faults that take out a whole host are in the same
+ * lane, so that one load balancer and two other hosts always remain.
  */
 export class Nemesis {
-  /** The hosts without power, and the frozen ones. */
+  /** The hosts that are powered off or frozen. */
   readonly away = new Set<Host>()
   readonly #site: Site
   readonly #hosts: readonly Host[]
@@ -26,9 +27,11 @@ export class Nemesis {
   readonly #say: (line: string) => void
   /** The active faults that can make a command fail. */
   readonly #disturbing = new Set<Promise<unknown>>()
-  /** No fault that can fail a command begins until this resolves. It protects a repeated command, or an edit. */
+  /** Faults that can make a command fail wait for this promise, which protects a retry or an edit. */
   #spared: Promise<unknown> = Promise.resolve()
-  /** An edit runs beside the other deploys, but not beside an upgrade or a change of the key. */
+  /**
+   * Keeps edits, upgrades and key rotations from overlapping. Other deploys may overlap with an edit.
+   */
   readonly #turns = new JobQueue()
   #count = 0
 
@@ -39,7 +42,10 @@ export class Nemesis {
     this.#say = say
   }
 
-  /** Resolves after the signal, when all faults have ended. The seed gives the acts of each lane, but not their exact overlap. */
+  /**
+   * Runs until the signal aborts and all faults have ended. The seed determines the acts in each lane,
+   * but not exactly how they overlap.
+   */
   async run(seed: number, visitors: Visitors, orders: Orders, signal: AbortSignal): Promise<void> {
     const good: Step = random => {
       const application = chosen(APPLICATIONS, random)
@@ -72,14 +78,15 @@ export class Nemesis {
       ...lanes.map((steps, lane) => runLane(steps, seededRandom(seed + lane), signal)),
       this.#runEdits(orders, seededRandom(seed + lanes.length), signal),
     ])
-    await this.#upgrade() // a short run may have had none
+    await this.#upgrade() // a short run may not have included an upgrade
     await this.#insist(() => orders.deploy())
-    // The faults can have hit each attempt at an edit.
+    // Faults may have disrupted every attempt at some kind of edit.
     for (const kind of missingEdits(this.#history)) {
       await orders.edit(kind)
       await orders.deploy()
     }
-    // The guide says that a skipped host needs one more deploy. Nothing else may need an operator.
+    // The guide says that a skipped host needs one more deploy. Everything else must recover without an
+    // operator.
     for (const application of APPLICATIONS) {
       const deploys = this.#history.acts.filter(
         act => act.application === application && !act.version?.includes('-'),
@@ -89,7 +96,7 @@ export class Nemesis {
     }
   }
 
-  /** Deploys a new version, without the hosts that are away. @returns the exit status */
+  /** Deploys a new version, skipping the hosts in `away`, and returns the exit status. */
   async deploy(application: string, flaw = '', kind: Act['kind'] = 'deploy'): Promise<number> {
     const version = `${++this.#count}${flaw}`
     await commit(application, version)
@@ -99,8 +106,9 @@ export class Nemesis {
   }
 
   /**
-   * Runs all edits in a random order, again and again. A command begins while all hosts work. Faults hit most edits.
-   * So if too few edits are complete, new faults wait until the edit has ended.
+   * Repeatedly runs all kinds of edit in a random order. Each command starts while all hosts are
+   * working, but faults still disrupt most edits. If too few edits have completed, new faults therefore
+   * wait until the current edit has finished.
    */
   async #runEdits(orders: Orders, random: Random, signal: AbortSignal): Promise<void> {
     const startMs = Date.now()
@@ -124,7 +132,8 @@ export class Nemesis {
   }
 
   async #upgrade(): Promise<void> {
-    // Only once, because the memory of an agent that is always new would prove nothing.
+    // Upgrade only once, because the memory use of an agent that keeps being replaced would prove
+    // nothing.
     if (this.#history.acts.some(({ kind, status }) => kind === 'upgrade' && status === 0)) return
     upgradeMuster()
     await this.#insist(() => this.deploy('shop', '', 'upgrade'))
@@ -135,8 +144,8 @@ export class Nemesis {
   }
 
   /**
-   * Runs a command. If it fails, runs it again after the faults have ended. Some fault is active
-   * most of the time, so only this second run shows the judge whether the command works at all.
+   * Runs a command, and if it fails, retries it after the faults have ended. Some fault is active most
+   * of the time, so only the retry shows the judge whether the command works at all.
    */
   async #insist(command: () => Promise<number>): Promise<void> {
     if ((await command()) === 0) return
@@ -146,7 +155,9 @@ export class Nemesis {
     await this.#spared
   }
 
-  /** Makes a fault that can fail a command, but not while a command is spared. */
+  /**
+   * Injects a fault that can make a command fail, after waiting for any protected command to finish.
+   */
   async #disturb(fault: () => Promise<void>): Promise<void> {
     await this.#spared
     const ended = fault()
@@ -178,7 +189,10 @@ export class Nemesis {
     this.away.delete(host)
   }
 
-  /** Cuts one host, or a balancer with a server, from the others. Visitors and the operator reach all. */
+  /**
+   * Partitions one host, or a load balancer together with a server, from the other hosts. Clients and
+   * the operator can still reach every host.
+   */
   async #split(random: Random): Promise<void> {
     const balancer = chosen(this.#site.balancers, random)
     const server = chosen(this.#site.servers, random)
@@ -190,7 +204,10 @@ export class Nemesis {
     await this.#fault('split', side, () => withRules('split', rules, random))
   }
 
-  /** Pauses a host, as a hypervisor does. On some servers, the kernel goes on, and accepts connections. */
+  /**
+   * Pauses a host, as a hypervisor does. If the host is a server, half of the time its kernel stays
+   * reachable and keeps accepting connections.
+   */
   async #freeze(random: Random): Promise<void> {
     const host = chosen(this.#hosts, random)
     const isSilent = random.below(2) === 0 || this.#site.balancers.includes(host)
@@ -214,7 +231,10 @@ export class Nemesis {
     await this.#fault('packet-loss', [host], () => withRules('loss', rules.join('; '), random))
   }
 
-  /** Kills each web replica once, while it has open requests. In `run`, that is too rare to count on. */
+  /**
+   * Kills each web replica once while it has open requests. In `run`, this happens too rarely to rely
+   * on.
+   */
   async crashReplicas(): Promise<void> {
     for (const host of this.#site.servers)
       for (const { service, pid } of await host.replicas()) {
@@ -223,14 +243,17 @@ export class Nemesis {
       }
   }
 
-  /** Lets a replica hang. Only Muster can end that. After ten minutes, its failures are no longer explained. */
+  /**
+   * Makes a replica hang until Muster stops it. The fault is recorded as lasting at most ten minutes,
+   * so the replica's later failures have no excuse.
+   */
   async #hang(random: Random): Promise<void> {
     const host = chosen(this.#site.servers, random)
-    const replicas = () => host.replicas().catch(() => []) // it has no power
+    const replicas = () => host.replicas().catch(() => []) // the host may be powered off
     const pid = (await replicas()).find(({ service }) => service === 'web')?.pid
     if (pid === undefined || this.away.has(host)) return
     const hang = async () => {
-      await host.sh(`kill -USR2 ${pid}`).catch(() => undefined) // it has just ended
+      await host.sh(`kill -USR2 ${pid}`).catch(() => undefined) // the process may have just exited
       for (
         let seconds = 0;
         seconds < 600 && (await replicas()).some(replica => replica.pid === pid);
@@ -282,7 +305,7 @@ export class Nemesis {
   }
 }
 
-/** Runs all steps in a random order, again and again, with pauses of 15 to 60 s. */
+/** Repeatedly runs all the steps in a random order, with pauses of 15 to 60 s between them. */
 async function runLane(steps: readonly Step[], random: Random, signal: AbortSignal): Promise<void> {
   for (const left: Step[] = []; ; ) {
     await pause(15_000 + random.below(45_000), undefined, { signal }).catch(() => undefined)
@@ -292,7 +315,7 @@ async function runLane(steps: readonly Step[], random: Random, signal: AbortSign
   }
 }
 
-/** Filters the packets between the hosts for some time. */
+/** Applies nftables rules to the traffic between the hosts for a random period. */
 async function withRules(table: string, rules: string, random: Random): Promise<void> {
   await sh(
     `nft 'table bridge ${table} { chain forward { type filter hook forward priority 0; ${rules}; }; }'`,

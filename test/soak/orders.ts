@@ -1,4 +1,7 @@
-/** The application with data, and its operator. The operator accepts the restart of a database when Muster asks, and nothing else. */
+/**
+ * Defines `orders`, the application that has data, and simulates its operator. When Muster asks for
+ * consent, the operator accepts a database restart, but nothing else.
+ */
 import { readFileSync, writeFileSync } from 'node:fs'
 import { commit, folderOf, muster } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
@@ -7,14 +10,20 @@ import type { Host } from './host.ts'
 import { type Site, siteSettingsOf } from './laptop.ts'
 import { DOMAINS } from './writers.ts'
 
-/** The options of the first server, which gets the data. Docker's overlay cannot be on the host's overlay. */
+/**
+ * The options for the first server, which stores the data. /var/lib/docker is a plain directory,
+ * because Docker's overlay file system can't be stacked on the host's own overlay.
+ */
 export const DATA_HOST = { disk: '2g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
 
 const NAME = 'orders'
 const APT = 'apt-get install -qq -y --no-install-recommends'
 const IMAGES = { first: 'postgres:15', second: 'postgres:15.1', damaging: 'postgres:damaging' }
 const DAMAGED_STATUS = 42
-/** The parts of the file that the edits change. A new version also switches the database's clients. */
+/**
+ * The initial values of the parts of `muster.yaml` that the edits change. A new version also replaces
+ * the database's clients.
+ */
 const FIRST = {
   version: 0,
   database: 'db',
@@ -28,7 +37,10 @@ type Choices = typeof FIRST
 
 export class Orders {
   readonly #site: Site
-  /** They run the database's clients. The first one has all data, although the file does not say so. */
+  /**
+   * The hosts that run the database's clients. The first has all the data, although `muster.yaml`
+   * doesn't say so.
+   */
   readonly #servers: [Host, Host]
   readonly #ledger: Ledger
   readonly #say: (line: string) => void
@@ -44,7 +56,7 @@ export class Orders {
     this.#say = say
   }
 
-  /** Installs Python, Docker and the images, because no registry can be reached. */
+  /** Installs Python and Docker, and creates the images locally because no registry is reachable. */
   async setUp(): Promise<void> {
     const [first, second] = this.#servers
     await Promise.all([
@@ -62,7 +74,9 @@ export class Orders {
       docker rm -v model`)
   }
 
-  /** Deploys the last file that has worked. So it reverts an edit that has not. @returns the exit status */
+  /**
+   * Deploys the last `muster.yaml` that worked, which reverts a failed edit. Returns the exit status.
+   */
   async deploy(): Promise<number> {
     return (await this.#deploy('deploy', this.#current)).status
   }
@@ -74,7 +88,7 @@ export class Orders {
     const next = { ...this.#current, ...this.#changeFor(kind), version }
     const { status, refusals } =
       kind === 'rollback' ? await this.#type(kind, 'rollback') : await this.#deploy(kind, next)
-    // After a rollback, Muster refuses the version that it has left.
+    // Use a new version from now on, because Muster refuses to deploy a version that was rolled back.
     if (kind === 'rollback') this.#current = next
     else if (status === 0) [this.#previous, this.#current] = [this.#current, next]
     const edit = {
@@ -128,7 +142,9 @@ export class Orders {
     return { status, refusals }
   }
 
-  /** Asks the engine, because a deploy can also fail before that image has run. */
+  /**
+   * Asks Docker whether the damaging image ran, because a deploy can also fail before it gets that far.
+   */
   async #hasDamagedSince(startMs: number): Promise<boolean> {
     const { output } = await this.#servers[0].run(
       `docker events --since ${Math.floor(startMs / 1_000)} --until 0s --filter event=die`,

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh test/soak/prepare.sh OPTION…        (npm run soak)
 #
-# Makes the soak's own network, with a certificate authority and a Debian root for its hosts. Then it starts the soak there.
+# Creates an isolated network with a certificate authority, and a Debian root file system for the hosts. It then runs
+# the soak test in that network.
 set -eu
 cd "$(dirname "$0")/../.."
 

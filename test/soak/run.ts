@@ -1,4 +1,4 @@
-/** Runs a site as a team would, under all faults at once. It records a history, and gives that to the judge. */
+/** Operates a site as a team would, under all faults at once, and records a history for the judge. */
 import { once } from 'node:events'
 import { copyFileSync, mkdirSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
@@ -21,7 +21,9 @@ import { DATA_HOST, Orders } from './orders.ts'
 import { Visitors } from './visitors.ts'
 import { readRows, whileWriting } from './writers.ts'
 
-/** Muster remembers some faults for ten minutes, and moves no replica to such a host. */
+/**
+ * Muster remembers some faults for ten minutes, and doesn't move replicas to such a host until then.
+ */
 const SETTLE_MS_MAX = 12 * 60_000
 const SHIPPING_MS = 10_000
 const SHOWN_OF_EACH_KIND = 12
@@ -34,7 +36,7 @@ interface SoakConfig {
   readonly say: (line: string) => void
 }
 
-/** Needs the network of `prepare.sh`. @returns the exit status */
+/** Runs the soak test, and returns the exit status. Requires the network that `prepare.sh` creates. */
 export async function soakSite({
   seed,
   minutes,
@@ -132,7 +134,7 @@ export async function soakSite({
   return report(history, say)
 }
 
-/** Prints the verdict. @returns the exit status */
+/** Prints the verdict, and returns the exit status. */
 export function report(history: History, say: SoakConfig['say']): number {
   const { violations, goodDeploys, excuses } = judge(history)
   for (const kind of new Set(violations.map(text => text.split(':')[0] ?? ''))) {
@@ -150,7 +152,7 @@ export function report(history: History, say: SoakConfig['say']): number {
   return violations.length === 0 ? 0 : 1
 }
 
-/** Ends a soak before its faults, if it cannot pass any more. */
+/** Aborts the soak test before the faults begin if the rows show that it can no longer pass. */
 async function assertRows(ledger: Ledger): Promise<void> {
   const problems = [...(await readRows(ledger)), ...checkRows(ledger)]
   if (problems.length > 0)
@@ -159,7 +161,7 @@ async function assertRows(ledger: Ledger): Promise<void> {
     )
 }
 
-/** Records the state of the hosts, until it is right or the time is over. */
+/** Keeps recording the state of the hosts until it passes the final checks or the time runs out. */
 async function settle(hosts: readonly Host[], history: History, say: SoakConfig['say']): Promise<void> {
   const look = async () => {
     history.after = await Promise.all(hosts.map(host => host.state()))
@@ -168,7 +170,8 @@ async function settle(hosts: readonly Host[], history: History, say: SoakConfig[
     if (first !== undefined) say(`waiting: ${first}`)
     return first === undefined
   }
-  await eventually(look, Boolean, 15_000, SETTLE_MS_MAX).catch(() => undefined) // the judge says what is wrong
+  // Ignore a timeout, because the judge reports what is still wrong.
+  await eventually(look, Boolean, 15_000, SETTLE_MS_MAX).catch(() => undefined)
 }
 
 async function noteStatus({ name, root }: Host, { statuses }: History): Promise<void> {
@@ -191,13 +194,18 @@ async function noteOutsideStatus(application: string, { statuses }: History): Pr
   statuses.push({ atMs, endMs: Date.now(), balancer: 'laptop', application, status })
 }
 
-/** `orders` is often down. Its alerts must not hide that the failures of another application have none. */
+/**
+ * `orders` is often down, and its alerts must not hide that another application failed without an
+ * alert.
+ */
 function isAboutOrders({ labels }: Alert): boolean {
   const names = [...labels.applications, ...labels.pools]
   return names.length > 0 && names.every(name => name.startsWith('orders'))
 }
 
-/** A look can fail, because its host is away. */
+/**
+ * Calls `look` until the signal aborts. Failures are ignored, because the host may be down or frozen.
+ */
 async function repeat(
   look: () => Promise<unknown>,
   pauseMs: number,
@@ -211,7 +219,7 @@ function recordsOf(logServer: Rsyslog, hosts: readonly Host[]): LogRecord[] {
   return logServer.messages().map(({ time, host, dataset, fields, text }) => ({
     atMs: Date.parse(time),
     host,
-    // HAProxy's own gaps are reported in the agent's log.
+    // Lines that HAProxy itself dropped are reported in the agent's log.
     dataset: text.includes('dropped log lines') ? 'dropped' : dataset,
     id: / \/(r\d+)/.exec(text)?.[1],
     server: addresses.find(({ ip }) => fields.includes(` address="${ip}:`))?.name,

@@ -9,12 +9,12 @@ import { ADDRESS, type Host } from '../booted/host.ts'
 import type { Provider } from '../booted/provider.ts'
 
 export const USUAL_RATE = 20
-/** Longer than two of the balancer's own waits, so a visitor sees each response. */
+/** Longer than two of the load balancer's own timeouts, so that a client sees every response. */
 const PATIENCE_MS = 70_000
 
-/** Sends requests by HTTPS, whether or not earlier ones are answered. It retries none. */
+/** Sends HTTPS requests at a steady rate, without waiting for earlier responses. It never retries. */
 export class Visitors {
-  /** Requests a second. */
+  /** Requests per second. */
   rate = USUAL_RATE
   readonly #balancers: readonly Host[]
   readonly #history: History
@@ -29,10 +29,10 @@ export class Visitors {
     this.#history = history
   }
 
-  /** Resolves after the signal, when all requests have ended. */
+  /** Sends requests until the signal aborts, and resolves once all of them have finished. */
   async visit(signal: AbortSignal): Promise<void> {
     const open = new Set<Promise<unknown>>()
-    // The address can move away and back between two requests.
+    // Watch the ARP table, because the virtual IP can move away and back between two requests.
     const monitor = spawn('ip', ['monitor', 'neigh'], { stdio: ['ignore', 'pipe', 'inherit'] })
     createInterface(monitor.stdout).on('line', line => this.#holder(line))
     for (let number = 0; !signal.aborted; number++) {
@@ -85,7 +85,9 @@ export class Visitors {
     })
   }
 
-  /** Returns the balancer to which the kernel sends packets for the shared address, and records a change. */
+  /**
+   * Returns the load balancer that currently receives the virtual IP's traffic, and records any change.
+   */
   #holder(neighbours = readFileSync('/proc/net/arp', 'utf8')): string | undefined {
     const entry = neighbours.split('\n').find(line => line.startsWith(`${ADDRESS} `))
     const balancer =

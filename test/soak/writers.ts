@@ -1,4 +1,4 @@
-/** The visitors of `orders`. They write numbered rows, and read them back through the site. */
+/** The clients of `orders`, which write numbered rows and read them back through the site. */
 import { setTimeout as pause } from 'node:timers/promises'
 import { eventually } from '../harness/wait.ts'
 import { type Ledger, STORES, type Store } from './history.ts'
@@ -7,7 +7,9 @@ export const DOMAINS = { client: 'orders.example.org', process: 'notes.example.o
 const PAUSE_MS = 250
 const PATIENCE_MS = 15_000
 
-/** Writes to each store meanwhile, one row at a time. No number is sent twice. */
+/**
+ * Writes to each store while `work` runs, one row at a time. A store never gets the same number twice.
+ */
 export async function whileWriting(ledger: Ledger, work: () => Promise<unknown>): Promise<void> {
   const { writes } = ledger
   const ending = new AbortController()
@@ -23,7 +25,10 @@ export async function whileWriting(ledger: Ledger, work: () => Promise<unknown>)
   await Promise.all([...STORES.map(write), work().finally(() => ending.abort())])
 }
 
-/** Records the rows of each store. One that does not answer has none. @returns the problems */
+/**
+ * Records each store's rows in the ledger, and returns any problems. A store that doesn't respond
+ * counts as having no rows.
+ */
 export async function readRows(ledger: Ledger): Promise<string[]> {
   const problems: string[] = []
   const read = async (store: Store) => {

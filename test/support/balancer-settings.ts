@@ -4,8 +4,8 @@ import { balancer } from '../../src/balancer/haproxy/config/schema.ts'
 type Given = z.input<typeof balancer>
 
 /**
- * Returns the settings of a balancer as in `muster.yaml`, with their defaults. The statistics
- * page is off, so that tests do not compete for its port.
+ * Parses load balancer settings as they appear in `muster.yaml`, and fills in the defaults. The
+ * statistics page is disabled, so that tests don't compete for its port.
  */
 export function settingsOf(given: Given) {
   return { ...balancer.parse({ stats: false, ...given }), template: 'slots' as const }

@@ -1,4 +1,4 @@
-/** Limits the CPU time of test programs, with cgroups of version 1 or 2. Needs root. */
+/** Limits the CPU time of test programs, using cgroups v1 or v2. Needs root. */
 import {
   accessSync,
   constants,
@@ -16,7 +16,7 @@ const ROOT = IS_VERSION_1 ? '/sys/fs/cgroup/cpu' : '/sys/fs/cgroup'
 const QUOTA_FILE = IS_VERSION_1 ? 'cpu.cfs_quota_us' : 'cpu.max'
 const PERIOD_US = 100_000
 const PREFIX = 'muster-test-'
-/** An older cgroup is from a test that has crashed. */
+/** A cgroup that is older than this was left behind by a test that crashed. */
 const LEFTOVER_MS = 3_600_000
 
 export function canLimitCpu(): boolean {
@@ -36,18 +36,21 @@ export class CpuLimits implements Disposable {
       if (Date.now() - Number.parseInt(name.slice(PREFIX.length), 10) > LEFTOVER_MS)
         remove(join(ROOT, name))
     this.#directory = mkdtempSync(join(ROOT, `${PREFIX}${Date.now()}-`))
-    // By default, all programs together would get the share of one process on a busy machine. Now it is that of ten.
+    // By default, the whole cgroup would get the CPU share of one process on a busy machine. Give it
+    // the share of ten processes instead.
     const [file, weight] = IS_VERSION_1 ? ['cpu.shares', '10240'] : ['cpu.weight', '1000']
     writeFileSync(join(this.#directory, file), weight)
     if (!IS_VERSION_1) writeFileSync(join(this.#directory, 'cgroup.subtree_control'), '+cpu')
   }
 
-  /** Returns the first words of a command. Each process that starts with them gets its own limit. */
+  /** Returns a command prefix that gives each process that is started with it a separate CPU limit. */
   each(cores: number): string[] {
     return entering(this.#directory, `echo ${cores * PERIOD_US} > "$own/${QUOTA_FILE}"`)
   }
 
-  /** Moves running processes under one limit. Their later children share it. */
+  /**
+   * Puts running processes under one shared limit, which also applies to any children they start later.
+   */
   confine(pids: readonly string[], cores: number): void {
     const host = mkdtempSync(join(this.#directory, 'host-'))
     writeFileSync(join(host, QUOTA_FILE), String(cores * PERIOD_US))
@@ -75,6 +78,6 @@ function remove(cgroup: string): void {
       if (entry.isDirectory()) remove(join(cgroup, entry.name))
     rmdirSync(cgroup)
   } catch {
-    // A process is still ending. A later test removes the cgroup.
+    // A process is still exiting. A later test will remove the cgroup.
   }
 }

@@ -26,7 +26,7 @@ export function servicesOf(fleet: DeployTier, web: object = {}) {
   }
 }
 
-/** Deploys, and expects this exit status. @returns the output */
+/** Runs `muster deploy`, checks its exit status, and returns its output. */
 export async function deploy(fleet: DeployTier, args: string[] = [], status = 0, application = 'shop') {
   const ended = await fleet.muster(application, ['deploy', ...args], { SHOP_SECRET: SECRET })
   expect(ended.status, ended.output).toBe(status)
@@ -51,7 +51,7 @@ export async function pidsOn(fleet: DeployTier, host: number, prefix = 'shop_') 
     .map(({ pid }) => pid)
 }
 
-/** Waits until these hosts have no open lease, and only this version serves and works. */
+/** Waits until these hosts have no open lease, and their servers and workers all run this version. */
 export async function untilAllRun(fleet: DeployTier, hosts: number[], version: string) {
   for (const host of hosts) {
     await eventually(

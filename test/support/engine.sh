@@ -1,20 +1,21 @@
 # shellcheck shell=sh
-# A Docker engine of its own for a script. It makes the base images from Debian packages: no registry for images is needed.
-# At the end, also when the script is killed, nothing is left of both. To be sourced, after setting
-#   script    test:slow    how a person starts the sourcing script
-#   package   base-files   names the root of debian-root.sh that becomes the image of Debian
-# It starts the sourcing script again, in namespaces of its own, with the argument `build`. Needs to be root.
+# Gives a script its own Docker daemon. The base images are built from Debian packages, so no image registry is needed.
+# The daemon and the images are removed when the script exits, even if it is killed. Source this file after setting
+# these variables:
+#   script    test:slow    the npm script that starts the calling script
+#   package   base-files   selects the root file system of debian-root.sh that becomes the Debian image
+# This file runs the calling script again in new namespaces, with the argument `build`. Must run as root.
 
 say() { printf '%s\n' "muster: $*" >&2; }
 
 program=usr/bin/env inside_id=$(id -u)
 . scripts/debian-root.sh
 
-# --- the namespaces, and what is left when they end ---------------------------------------------------
+# --- the namespaces, and cleaning up after them -------------------------------------------------------
 
 if [ "${1:-}" = clean-up ]; then
   groups="*/muster-${CONTAINER_FILES##*.}*"
-  for _ in $(seq 100); do # what was killed takes a moment to end
+  for _ in $(seq 100); do # killed processes take a moment to exit
     find /sys/fs/cgroup -depth -path "$groups" -type d -exec rmdir {} + && break
     sleep 0.1
   done
@@ -28,12 +29,13 @@ if [ -z "${CONTAINER_FILES:-}" ]; then
   need_root bookworm
   CONTAINER_FILES=$(mktemp -d -p /var/tmp)
   export CONTAINER_FILES
-  # The lock is free when this script and all that it started have ended, also by a kill -9.
+  # The cleanup waits for this lock, which is released once this script and everything it started have exited, even
+  # after a kill -9.
   exec 9<"$CONTAINER_FILES"
   flock 9
   setsid flock "$CONTAINER_FILES" sh "$0" clean-up 9<&- >/dev/null 2>&1 </dev/null &
   cleaner=$!
-  # The first process of these namespaces takes all others with it.
+  # When the first process in these namespaces exits, the kernel kills all the others.
   setpriv --pdeathsig KILL unshare -m -p -f --kill-child=KILL --mount-proc sh "$0" build &
   child=$!
   trap 'kill -KILL $child 2>/dev/null || :; wait $child || :; exec 9<&-; wait $cleaner' EXIT
@@ -43,7 +45,7 @@ if [ -z "${CONTAINER_FILES:-}" ]; then
   exit
 fi
 
-# --- the engine ---------------------------------------------------------------------------------------
+# --- the Docker daemon --------------------------------------------------------------------------------
 
 files=$CONTAINER_FILES
 export DOCKER_HOST="unix://$files/socket" DOCKER_CONFIG="$files/config" DOCKER_BUILDKIT=0
@@ -66,9 +68,9 @@ build() { # build NAME OPTIONS DIRECTORY
   }
 }
 
-# --- the images; the engine has the network of this machine, and adds only a bridge there --------------
+# --- the images; Docker uses this machine's network, and only adds a bridge to it ---------------------
 
-# Makes debian:bookworm-slim. Like the official one, it has no documentation.
+# Builds debian:bookworm-slim. Like the official image, it contains no documentation.
 make_debian() {
   root=$files/debian
   flock "$cache/lock" cp -a "$cache/bookworm" "$root"
@@ -85,7 +87,7 @@ make_debian() {
   tar -C "$root" -c . | docker import -c 'CMD ["bash"]' - debian:bookworm-slim >/dev/null
 }
 
-# Makes node:24-bookworm-slim, with the npm of this machine and its settings for the registry.
+# Builds node:24-bookworm-slim, with this machine's npm and its registry settings.
 make_node() {
   local=$files/node/usr/local
   mkdir -p "$local/bin" "$local/lib/node_modules" "$local/etc"
@@ -107,14 +109,14 @@ make_node() {
   build node:24-bookworm-slim "$files/node"
 }
 
-# Builds `muster` and `muster-haproxy` from $files/clone, a copy of this clone.
+# Builds the images `muster` and `muster-haproxy` from $files/clone, a copy of this repository.
 build_images() {
-  for directory in etc opt run; do # what the engine writes there is in $files
+  for directory in etc opt run; do # redirects Docker's writes in these directories to $files
     mkdir -p "/$directory" "$files/$directory/upper" "$files/$directory/work"
     changes=upperdir=$files/$directory/upper,workdir=$files/$directory/work
     mount -t overlay -o "lowerdir=/$directory,$changes" overlay "/$directory"
   done
-  # Builds do not use this bridge. With --bridge=none, the engine would delete docker0 of this machine.
+  # Builds don't use this bridge. It exists because with --bridge=none, Docker would delete this machine's docker0.
   ip link add "mb${files##*.}" type bridge
   ip addr add 198.18.255.1/30 dev "mb${files##*.}"
   start_engine --bridge="mb${files##*.}" --iptables=false --ip-forward=false
@@ -126,7 +128,7 @@ build_images() {
   build muster-haproxy --network host --target muster-haproxy "$files/clone"
 }
 
-# Starts the sourcing script again with the argument `run`, in a network without a way out.
+# Runs the calling script again with the argument `run`, in a network without internet access.
 leave_network() {
   kill "$engine"
   wait "$engine" || :
@@ -136,11 +138,12 @@ leave_network() {
 start_offline_engine() {
   ip link set lo up
   start_engine
-  # Packets between containers of one network do not pass the firewall.
+  # Let packets between containers in the same network bypass the firewall.
   sysctl -q net.bridge.bridge-nf-call-iptables=0 2>/dev/null || :
 }
 
-# The examples must build Muster's images themselves. The layers stay, because there is no network for a new build.
+# Renames Muster's images, so that the examples have to build them. The layers stay in the cache, because a build from
+# scratch would need the network.
 forget_images() {
   for image in muster muster-haproxy; do docker tag $image earlier-$image && docker rmi $image; done >/dev/null
 }

@@ -1,7 +1,7 @@
 import type { HostAccess } from '../../src/config/index.ts'
 
 /**
- * A machine for tests. It has only the given files, by path, and one network interface, `eth0`.
+ * Returns a fake host that has only the given files, keyed by path, and one network interface, `eth0`.
  */
 export function fakeWorld(files: Readonly<Record<string, string>>, workingDirectory = '/'): HostAccess {
   const readText = (path: string) => {

@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { dirname, join } from 'node:path'
 import { onTestFinished } from 'vitest'
 
-/** Makes a folder with these files, until the test ends. An object is written as JSON. */
+/** Creates a directory with these files, and removes it after the test. Objects are written as JSON. */
 export function folderWith(files: Readonly<Record<string, string | object>>): string {
   const folder = mkdtempSync(join(tmpdir(), 'muster-project-'))
   onTestFinished(() => rmSync(folder, { recursive: true }))

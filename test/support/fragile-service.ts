@@ -5,8 +5,8 @@ const { end } = ServerResponse.prototype
 ServerResponse.prototype.end = function (body) { setTimeout(() => end.call(this, body), 200) }`
 
 /**
- * Returns the settings of a service in pool `web` that answers after 200 ms, and dies at once when it is stopped.
- * So under load, each stop that comes too early loses requests.
+ * Returns the settings for a service in pool `web` that responds after 200 ms, and dies immediately
+ * when it is stopped. Under load, stopping this service too early therefore always loses requests.
  */
 export function fragileService(tier: Tier, name: string, host: number): object {
   const { web } = tier.services(name, host) as { web: { env: object } }

@@ -1,6 +1,6 @@
 import type { ImportHost } from '../../src/operator/import/index.ts'
 
-/** Makes a host for an import. It has these files, and the users `root` and `shop`. */
+/** Returns a fake host to import from. It has these files, and the users `root` and `shop`. */
 export function hostWith(files: Readonly<Record<string, string>> = {}): ImportHost {
   return {
     name: 'web-1.example.org',

@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# Runs the commands in the READMEs of examples/lab as they are written, in a copy of this clone, and compares their
-# output with the text. readme.awk explains the code blocks. To be sourced after engine.sh.
+# Runs the commands in the READMEs of examples/lab exactly as written, in a copy of this repository, and compares their
+# output with what the README shows. readme.awk describes the kinds of code block. Source this file after engine.sh.
 
 repository=$PWD
 lab=${files:?}/clone/examples/lab
@@ -17,7 +17,7 @@ install_compose() {
   docker compose version >&2 || fail "install micromamba (mamba.readthedocs.io), or Docker's Compose plugin"
 }
 
-# follow README FROM [TO]: runs the commands from one heading up to another. Exported variables stay set afterwards.
+# follow README FROM [TO]: runs the commands between two headings. Variables that they export stay set afterward.
 follow() {
   steps=$(awk -v from="$2" -v to="${3:-}" -f "$repository/test/support/readme.awk" "$lab/$1")
   cd "$lab" || exit
@@ -33,7 +33,8 @@ without_loss() {
     fail 'a command failed, or requests were lost'
 }
 
-# follow_without_loss URL README FROM TO: starts the sourcing script again with the argument `follow`. See the last lines.
+# follow_without_loss URL README FROM TO: like `follow`, but fails if a request to URL is lost. It runs the calling
+# script again with the argument `follow`, which the last lines of this file handle.
 follow_without_loss() { without_loss "$1" sh "$0" follow "$2" "$3" "$4"; }
 
 fail() {

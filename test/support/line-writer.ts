@@ -1,4 +1,4 @@
-/** A service that writes numbered lines, as many as a test allows. It goes on while its agent is dead. */
+/** A service that writes as many numbered lines as a test allows, even while its agent is down. */
 import { renameSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { linesOf, type Tier } from '../harness/tier.ts'
@@ -15,14 +15,14 @@ setInterval(() => {
   fs.appendFileSync(file + '.written', written + '\\n')
 }, 20)`
 
-/** Its lines are `NAME line 1`, `NAME line 2` and so on. */
+/** Controls a service that writes `NAME line 1`, `NAME line 2` and so on. */
 export class LineWriter {
   readonly name: string
   readonly command: readonly string[]
   readonly #file: string
   #allowed = 0
 
-  /** @param linesPerSecond at least 50 */
+  /** @param linesPerSecond Must be at least 50. */
   constructor(tier: Tier, name: string, linesPerSecond: number) {
     this.name = name
     this.#file = join(tier.directory, `${name}.allowed`)
@@ -30,7 +30,7 @@ export class LineWriter {
     this.allow(0)
   }
 
-  /** All lines that are allowed so far. */
+  /** All the lines that the service has been allowed to write so far. */
   get lines(): string[] {
     return Array.from({ length: this.#allowed }, (_, i) => `${this.name} line ${i + 1}`)
   }
@@ -42,7 +42,7 @@ export class LineWriter {
     renameSync(`${this.#file}.new`, this.#file)
   }
 
-  /** Like `allow`, and waits until the lines are in the log. */
+  /** Like `allow`, but also waits until the lines are in the log. */
   async write(count: number): Promise<void> {
     this.allow(count)
     await until(() => Number(linesOf(`${this.#file}.written`).at(-1)) === this.#allowed)

@@ -3,7 +3,7 @@ import type { LogRecord } from '../../src/host/logs/index.ts'
 /** The last millisecond of a day. */
 const AT_MS = Date.parse('2026-11-21T23:59:59.999Z')
 
-/** A line of service `web` on host `n1`. */
+/** Returns a log record from the service `web` on the host `n1`. */
 export function logRecord(text: string, more: Partial<LogRecord> = {}): LogRecord {
   const where = { id: 'n1/web/g/0', host: 'n1', dataset: 'service', service: 'web', offset: 0 } as const
   return { ...where, atMs: Date.parse('2026-12-26T10:00:00.123Z'), text, ...more }

@@ -1,4 +1,7 @@
-/** Hosts in memory, for the tests of the planner. Each step changes the facts as it does on a real host, and each can fail. */
+/**
+ * An in-memory model of hosts, for testing the planner. Each step changes the facts as it would on a
+ * real host, and each step can be made to fail.
+ */
 import { createHash } from 'node:crypto'
 import { readApplication, withSecrets } from '../../src/application/index.ts'
 import { assert } from '../../src/base/tools/index.ts'
@@ -46,16 +49,19 @@ const MUSTER = { version: '1.0.0', digest: 'own' }
 export const WEB = { build: 'make', command: 'serve', domains: 'shop.example.org' }
 export const DB = { image: 'postgres', port: 5432, volumes: ['data:/data'], engine: 'paused' }
 
-/** A command of the operator. */
+/** A command that the operator runs. */
 export interface ModelCommand
   extends Partial<Pick<Intent, 'kind' | 'skipped' | 'isForced' | 'accepted'>> {
-  /** The codes of the refusals that the operator accepts when they come up. Of several choices, they take the first. */
+  /**
+   * The codes of the refusals that the operator accepts if they occur. If a refusal offers several
+   * choices, the operator takes the first.
+   */
   readonly accepts?: readonly string[]
   readonly imports?: Record<string, string>
-  /** Keys of the application's file. Default: `shop`, with the service `web`, on all hosts. */
+  /** Top-level keys of `muster.yaml`. The default is `shop`, with the service `web`, on all hosts. */
   readonly file?: object
   readonly variables?: Record<string, string>
-  /** A hexadecimal digit. It stands for the commit and its code. Default: 1. */
+  /** A single digit that identifies the commit and its code. Default: 1. */
   readonly version?: number
   readonly source?: Partial<Source>
   readonly to?: string
@@ -66,12 +72,12 @@ export interface ModelCommand
 
 /**
  * - `fails`: the step has no effect.
- * - `times-out`: it has its effect, but the response is lost.
- * - `reconnects`: it succeeds, but each `muster receive` then ends, and deletes what it has staged.
+ * - `times-out`: the step takes effect, but the response is lost.
+ * - `reconnects`: the step succeeds, but each `muster receive` then exits, and deletes what it staged.
  */
 export type Fault = 'fails' | 'times-out' | 'reconnects'
 
-/** The state of one command, which ends with its connections. */
+/** The state of one command, which lasts only as long as the command's connections. */
 interface Session {
   readonly fresh: Facts['fresh']
   readonly built: string[]
@@ -81,7 +87,9 @@ interface Session {
 
 /** The state that one `muster receive` process keeps in memory. */
 interface Receiver {
-  /** Maps each release to the deploy that had last changed the volumes when it was stored. */
+  /**
+   * Maps each release to the latest deploy that had changed the volumes when the release was stored.
+   */
   readonly stored: Map<string, number>
   readonly verified: string[]
   /** The staged contents of each volume, as entries for `ModelHost.volumes`. */
@@ -89,7 +97,7 @@ interface Receiver {
 }
 
 interface ModelApplication {
-  /** The number of a complete deploy whose services must not run here. */
+  /** The number of a completed deploy whose services must not run on this host. */
   fence?: number | undefined
   complete: Deploy[]
   stored: Map<string, Release>
@@ -111,13 +119,13 @@ export class ModelHost {
   readonly label: string
   readonly system: System
   readonly applications = new Map<string, ModelApplication>()
-  /** The numbered rows in each volume, by its source. */
+  /** The numbered rows in each volume, keyed by the result of `sourceOf`. */
   readonly volumes = new Map<string, number[]>()
   muster: Survey | undefined
   isDown = false
-  /** True if SSH still reaches it while a restore skips it. */
+  /** True if the host is still reachable over SSH while a restore skips it. */
   answersRestore = false
-  /** The host says this in place of the truth. */
+  /** Values that the host reports instead of its real state. */
   lie: Partial<Agent> = {}
 
   constructor(label: string, ip: string) {
@@ -160,7 +168,7 @@ export class ModelHost {
     return own
   }
 
-  /** Returns the release that runs, with its databases. */
+  /** Returns the running release, including its databases. */
   running(name: string): Release | undefined {
     const { complete, stored, databases } = this.application(name)
     return (
@@ -177,22 +185,25 @@ export class ModelSite {
   readonly hosts: ModelHost[]
   /** The steps that have run. */
   readonly ran: Step[] = []
-  /** The facts that come from DNS, from git, and for a restore. */
+  /** The facts that don't come from the hosts' agents: DNS, Git, and the facts for a restore. */
   others: Pick<Facts, 'dns' | 'runningCommit'> & Partial<Facts> = {
     dns: {},
     runningCommit: 'included',
   }
   /** The rows in each snapshot, by its ID. */
   readonly snapshotRows = new Map<string, number[]>()
-  /** The laptop dies after so many further steps. */
+  /** The number of steps that can still run before the operator's machine dies. */
   stepsLeft = Number.POSITIVE_INFINITY
-  /** It is called before each step. It may also change the hosts, for example by writing rows or switching one off. */
+  /**
+   * Called before each step. It can return a fault, and can also change the hosts, for example by
+   * writing rows or powering a host off.
+   */
   beforeStep: (step: Step) => Fault | void = () => {}
   /** Each host that has ever joined, by its name. */
   readonly #members = new Map<string, Agent>()
   #count = 0
 
-  /** @param networks one for each host. The hosts are called a, b, c … */
+  /** @param networks The network of each host. The hosts are named a, b, c and so on. */
   constructor(...networks: ('lan' | 'public')[]) {
     this.hosts = networks.map(
       (network, index) =>
@@ -229,7 +240,7 @@ export class ModelSite {
     return createPlan(intent, this.#factsOf(this.#sessionFor(intent)), done)
   }
 
-  /** Replaces `accepts` with the tokens that those refusals have now. */
+  /** Replaces `accepts` with the current consent tokens for those refusals. */
   withTokens({ accepts = [], ...command }: ModelCommand): ModelCommand {
     if (accepts.length === 0) return command
     const tokens = this.plan(command).refusals.flatMap(refusal => {
@@ -255,7 +266,7 @@ export class ModelSite {
     return outcome
   }
 
-  /** Takes a snapshot of a volume on its host, and copies it to the backup host. @returns its ID */
+  /** Takes a snapshot of a volume on its host, copies it to the backup host, and returns its ID. */
   backUp(label: string, name: string, volume: string): string {
     const host = this.host(label)
     const { copyHost } = host.application(name).backups.settings ?? {}
@@ -370,7 +381,8 @@ export class ModelSite {
         const host = this.host(spec.destination)
         const { label, system, muster } = host
         const agent = this.reportOf(label, intent.application.name, receivers.get(host))
-        // The schema also keeps a placeholder of the planner from passing for a fact.
+        // Parsing with the schema also ensures that none of the planner's placeholders passes for a
+        // fact.
         return {
           ...spec,
           label,
@@ -567,7 +579,10 @@ export class ModelSite {
     return receiver
   }
 
-  /** Refuses the same secrets as `call` does, so that each test also shows that the planner sends no others. */
+  /**
+   * Refuses the same secrets as `callHost`, so that every test also checks that the planner only sends
+   * secrets to hosts that may receive them.
+   */
   #send({ intent }: Session, label: string, ...request: Request): void {
     const { muster, lie } = this.host(label)
     const hasBalancerKey = lie.isBalancer ?? isRunningBalancer({ muster })
@@ -600,7 +615,7 @@ export class ModelSite {
     for (const { to } of step.transfers) this.#receiverOn(session, to).verified.push(step.input.id)
   }
 
-  /** Returns the rows that a transfer's source has now. */
+  /** Returns the rows that a transfer's source currently contains. */
   #read(name: string, { volume, to, source }: Transfer): [string, number[]][] {
     const key = sourceOf(name, volume)
     if (source.kind === 'archive') return [[key, []]]
@@ -620,7 +635,7 @@ export class ModelSite {
       const own = this.host(label).application(name)
       const { written } = own
       this.#complete(label, name, step.input.offer)
-      // Files that are on their way into a volume stay where they are until the swap.
+      // Files that are being moved into a volume stay where they are until the swap.
       if (step.kind === 'stop' && step.moving.includes(label)) own.written = written
     }
   }
@@ -687,7 +702,7 @@ export class ModelSite {
       for (const { volume } of filterWritableMounts(mounts)) {
         const source = sourceOf(name, volume)
         const hasHad = own.volumes.volumes.some(each => each.name === volume && each.host === label)
-        // A lost volume stays lost, unless the operator has accepted that.
+        // A lost volume isn't created again unless the operator has accepted the loss.
         if (!volumes.has(source) && (!hasHad || acceptsLoss.includes(volume))) volumes.set(source, [])
       }
   }

@@ -20,12 +20,16 @@ export const SITE = {
   hostname: 'shop.example.org',
   origin: 'https://shop.example.org',
 }
-/** Each line has the hash of an input, and the output of Compose 2.40.1. With RECORD=1, `docker compose` adds those that are missing. */
+/**
+ * Each line of this file holds the hash of an input, and the output of Compose 2.40.1 for that input.
+ * With RECORD=1, missing lines are recorded by running `docker compose`.
+ */
 const RECORDED = `${import.meta.dirname}/compose-outputs.txt`
 
 /**
- * Returns the first file for a repository, and checks that a deploy takes it.
- * @param answers maps a part of a question to its answer. Other questions get their default. Undefined: there is no terminal
+ * Returns the `muster.yaml` that Muster proposes for a repository, and checks that a deploy accepts it.
+ * @param answers Maps part of a question's text to the answer. Other questions get their default
+ *   answer. Omit this parameter to simulate running without a terminal.
  */
 export async function offerFor(
   files: Parameters<typeof folderWith>[0],
@@ -69,7 +73,7 @@ export async function offerFor(
   }
 }
 
-/** It has no engine, so it knows no image. */
+/** Returns a fake Docker that replays Compose's output. It has no daemon, so it knows no images. */
 function recordedDocker(folder: string, files: object): Docker {
   return {
     image: async () => undefined,

@@ -6,15 +6,15 @@ import {
 } from '../../src/balancer/haproxy/config/config.ts'
 import { ServerLayout } from '../../src/balancer/haproxy/plan/layout.ts'
 
-/** HAProxy needs these files to check a previewed one. */
+/** HAProxy needs these files to check a configuration that `preview` returns. */
 export { makeRunFiles } from '../../src/balancer/haproxy/drivers/config-files.ts'
 
-/** Enough file descriptors for each configuration. */
+/** Enough file descriptors for any configuration. */
 const DESCRIPTORS = 1_048_576
 
 /**
- * Returns the HAProxy file that a balancer with this configuration writes for these servers.
- * Starts nothing, and does not check the file with HAProxy.
+ * Returns the HAProxy configuration that a load balancer with these settings would write for these
+ * servers. Doesn't start anything, and doesn't check the result with HAProxy.
  * @throws BalancerConfigError, TemplateError
  */
 export async function preview(

@@ -28,15 +28,18 @@ export function poolContext(more: Partial<PoolContext> = {}): PoolContext {
 /** A provider, and a way to change its source. All servers are in pool `web`. */
 export interface ProviderRig {
   readonly provider: Provider
-  /** Adds a ready server. @returns its `ip:port` */
+  /** Adds a ready server, and returns its `ip:port`. */
   add(name: string): Promise<string>
   remove(name: string): Promise<void>
-  /** Lets the source fail while its servers go on. Resolves when the provider has noticed that. */
+  /** Makes the source fail while its servers keep running. Resolves once the provider has noticed. */
   fail(): Promise<void>
   repair(): Promise<void>
 }
 
-/** @param open starts a provider without servers. The end of `scope` ends all that it has started */
+/**
+ * @param open Starts a provider without any servers. Disposing of `scope` must stop everything that
+ *   `open` started.
+ */
 export function providerConformance(name: string, open: (scope: Scope) => Promise<ProviderRig>): void {
   test(`${name}: each new server is reported as part of a complete server list`, async () => {
     await using scope = new Scope()
@@ -76,7 +79,10 @@ export function providerConformance(name: string, open: (scope: Scope) => Promis
   })
 }
 
-/** Asks for the list only after a report, as a balancer does. So a missing report makes a test fail. */
+/**
+ * Reads the list again only when the provider reports a change, as a load balancer does, so that a
+ * missing report fails the test.
+ */
 function follow(provider: Provider) {
   const all = [provider.list()]
   provider.onChange(() => void all.push(provider.list()))

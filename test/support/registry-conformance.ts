@@ -1,4 +1,6 @@
-/** The test that each registry must pass: the real system behind a real balancer, under load. */
+/**
+ * The test that every registry must pass, with the real registry and a real load balancer under load.
+ */
 import { expect, test } from 'vitest'
 import type { TierHosts } from '../harness/namespaces.ts'
 import {
@@ -13,25 +15,28 @@ import {
 } from '../harness/tier.ts'
 import { eventually } from '../harness/wait.ts'
 
-/** A running registry. Its servers are the sample application with the name `web-N`, as `Tier.web` starts it. */
+/** A running registry. Its servers run the sample application as `web-N`, as started by `Tier.web`. */
 export interface RegistryRig {
-  /** The `from` of pool `web`. */
+  /** The `from` setting of the pool `web`. */
   readonly from: object
-  /** The section `providers` of the balancer. */
+  /** The `providers` section of the load balancer's configuration. */
   readonly providers?: object
-  /** Starts the server `web-N`, and lists it. N is 2 to 5. @returns its `ip:port` */
+  /** Starts and registers the server `web-N`, where N is 2 to 5. Returns its `ip:port`. */
   add(number: number): Promise<string>
-  /** Takes the server out of the traffic in the registry's own way, and lets it run. Undefined: there is no way. */
+  /**
+   * Takes the server out of rotation through the registry's own mechanism, and leaves it running.
+   * Undefined if the registry has no such mechanism.
+   */
   drain?(number: number): Promise<void>
-  /** Takes the server out of the list. It runs until `stop`, unless an orchestrator stops it. */
+  /** Deregisters the server. It keeps running until `stop`, unless an orchestrator stops it. */
   remove(number: number): Promise<void>
-  /** Kills the server, if it still runs. */
+  /** Kills the server, if it is still running. */
   stop(number: number): Promise<void>
-  /** Kills the registry with SIGKILL. The servers go on. */
+  /** Kills the registry with SIGKILL. The servers keep running. */
   kill(): Promise<void>
-  /** Starts the registry again at its address, without its data. */
+  /** Restarts the registry at the same address, without its data. */
   startEmpty(): Promise<void>
-  /** Lists a server again that still runs. Undefined: the orchestrator cannot take a running server back. */
+  /** Registers a running server again. Undefined if the orchestrator can't adopt a running server. */
   listAgain?(number: number): Promise<void>
 }
 
@@ -42,7 +47,7 @@ interface ConformanceOptions {
   readonly hosts?: () => Promise<TierHosts>
 }
 
-/** @param open starts the registry without servers. It must end with the tier */
+/** @param open Starts the registry without any servers. The registry must stop when the tier does. */
 export function registryConformance(
   name: string,
   open: (tier: Tier) => Promise<RegistryRig>,
@@ -95,7 +100,8 @@ export function registryConformance(
     await untilInTraffic(3, 4)
 
     await rig.startEmpty()
-    // An orchestrator without its data does not know the service. That is an error, and no empty list.
+    // An orchestrator that lost its data doesn't know the service, and returns an error instead of an
+    // empty list.
     await untilAlert(
       balancer,
       /keeps 2 previously listed servers|(404|no service named|no leader|not a swarm).* with 2 servers/,
@@ -111,7 +117,7 @@ export function registryConformance(
   })
 }
 
-/** Waits until exactly the servers with these addresses take requests. */
+/** Waits until exactly the servers with these addresses are in rotation. */
 export async function untilServing(balancer: TierAgent, addresses: readonly string[]): Promise<void> {
   await eventually(
     () => poolOf(balancer),

@@ -1,6 +1,6 @@
 /**
- * Facts about a cluster without problems, for tests. Server web-2 is in pool `web` of lb-1. Node
- * lb-1 gives the response.
+ * Sample facts about a healthy cluster, as the node lb-1 sees it. The server web-2 is in lb-1's pool
+ * `web`.
  */
 import {
   type Alert,
@@ -140,7 +140,7 @@ export const DRAIN: DrainReport = {
   balancers: [{ name: 'lb-1', sessions: 2, bound: false, open: false, confirmed: true }],
 }
 
-/** Changes to `FACTS`. `searchTerm: undefined` asks about the node. */
+/** Overrides for `FACTS`. With `searchTerm: undefined`, the question is about the node itself. */
 export type Otherwise = { readonly [K in keyof Facts]?: Facts[K] | undefined }
 
 /** The sample facts with some fields changed. A field that is `undefined` is removed. */
@@ -157,7 +157,7 @@ export const down = (more: Partial<ServerFacts>): Otherwise => ({ servers: [{ ..
 export const check = (more: object) => down({ check: { ...BAD, ...more } })
 export const probe = (more: object) => ({ request: 'GET /up', tookMs: 2, ...more })
 export const member = (more: Partial<MemberFacts>): Otherwise => ({ members: [{ ...MEMBER, ...more }] })
-/** @param rest changes to other facts. Default: no balancer knows the service */
+/** @param rest Overrides for other facts. By default, no load balancer knows about the service. */
 export const service = (more: Partial<ServiceFacts>, rest: Otherwise = { servers: [] }): Otherwise => ({
   services: [{ ...SERVICE, ...more }],
   ...rest,
@@ -167,10 +167,10 @@ export const balancer = (more: object) => node({ balancer: { ...BALANCER, ...mor
 export const raised = (...alerts: Facts['raised']) => node({ raised: alerts })
 export const cluster = (more: object) => node({ cluster: { ...CLUSTER, ...more } })
 
-/** Returns the sentences of `muster why`. */
+/** Returns the lines that `muster why` prints. */
 export const linesOf = (facts: Facts) => buildWhyLines(buildWhyResult(facts)).map(({ text }) => text)
 
-/** Returns for example `check-fails warning` for each alert. */
+/** Returns each alert's code and severity, such as `check-fails warning`. */
 export const codesOf = (alerts: readonly Alert[]) =>
   alerts.map(({ code, severity }) => `${code} ${severity}`)
 
@@ -186,7 +186,7 @@ export const alertWith = (id: string, more: Partial<Alert> = {}): Alert => ({
   ...more,
 })
 
-/** Replaces every sentence of the tables by a random word while `work` runs. */
+/** Replaces every sentence in `SENTENCES` and `ALERT_TYPES` with a random word while `work` runs. */
 export async function withRandomSentences<T>(work: () => T | Promise<T>): Promise<T> {
   const tables: Record<string, unknown>[] = Object.values(SENTENCES)
   const before = [...tables, ALERT_TYPES].map(table => [table, { ...table }] as const)

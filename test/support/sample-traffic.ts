@@ -1,6 +1,6 @@
 import { NO_REQUESTS, type PoolSample, type Sample } from '../../src/balancer/metrics/index.ts'
 
-/** Returns one second with these pools. */
+/** Returns a one-second traffic sample with these pools. */
 export function sampleOf(
   pools: Record<string, Partial<PoolSample>>,
   more: Partial<Sample> = {},

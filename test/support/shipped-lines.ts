@@ -1,4 +1,4 @@
-/** Checks on the lines that agents have shipped to Elasticsearch or OpenSearch. */
+/** Assertions about the log lines that agents have shipped to Elasticsearch or OpenSearch. */
 import { expect } from 'vitest'
 import type { SearchServer } from '../harness/search-server.ts'
 import { eventually } from '../harness/wait.ts'
@@ -7,7 +7,10 @@ export const INDICES = 'muster-*'
 export const GAPS = { term: { 'event.dataset': 'muster.gap' } }
 const LINES = { term: { 'event.dataset': 'muster.service' } }
 
-/** Fails only if hardly any more lines come. Each count makes the server write a segment, so it is asked seldom. */
+/**
+ * Waits until the server has stored `count` lines, and times out only if progress almost stops. It
+ * polls infrequently, because each count makes the server write a segment.
+ */
 export async function untilStored(server: SearchServer, count: number): Promise<void> {
   const ask = () => server.count(INDICES, LINES)
   for (let stored = 0; stored < count; ) {

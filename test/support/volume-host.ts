@@ -19,10 +19,12 @@ import { folderWith } from './folder-with.ts'
 export const USER = 'nobody'
 export const USER_ID = 65_534
 
-/** Maps each path to the text of a file, to `-> TARGET` for a symlink, or to `directory`. */
+/** Maps each path to a file's contents, to `-> TARGET` for a symlink, or to `directory`. */
 export type Tree = Record<string, string>
 
-/** Returns a new instance, as a restarted agent has it. `DATA_DIR` is `directory/data`. */
+/**
+ * Returns a fresh `Volumes`, as an agent would have after a restart. `DATA_DIR` is `directory/data`.
+ */
 export function volumesIn(directory: string, dockerSocket = ''): Volumes {
   return new Volumes({ application: 'wiki', directory, user: USER, dockerSocket })
 }
@@ -56,7 +58,10 @@ export function shellIn(cwd: string): (script: string) => string {
   return script => execFileSync('bash', ['--norc', '-ec', script], { cwd, encoding: 'utf8' }).trim()
 }
 
-/** Starts a stand-in for Docker that has no containers, which is all that a bind mount needs. @returns its socket */
+/**
+ * Starts a fake Docker daemon that has no containers, which is enough for testing bind mounts.
+ * @returns The path of its socket.
+ */
 export async function startIdleDocker(): Promise<string> {
   const socket = `${folderWith({})}/docker.sock`
   const version = JSON.stringify({ ApiVersion: '1.47', MinAPIVersion: '1.24', Version: '27.0.0' })
@@ -66,7 +71,10 @@ export async function startIdleDocker(): Promise<string> {
   return socket
 }
 
-/** An entry of a tar archive. `type` is the header's letter: 0 file, 1 hard link, 2 symlink, 3 device, 5 directory, 6 FIFO. */
+/**
+ * An entry in a tar archive. `type` is the header's type flag: 0 for a file, 1 for a hard link, 2 for a
+ * symlink, 3 for a device, 5 for a directory, and 6 for a FIFO.
+ */
 export interface TarEntry {
   readonly name: string
   readonly type?: number
@@ -75,7 +83,7 @@ export interface TarEntry {
   readonly mode?: number
 }
 
-/** Builds a ustar archive, including those that `tar` would refuse to create. */
+/** Builds a ustar archive, even one that `tar` would refuse to create. */
 export function buildTar(entries: readonly TarEntry[]): Buffer {
   const blocks = entries.flatMap(({ name, type = 0, link = '', text = '', mode = 0o755 }) => {
     const header = Buffer.alloc(512)

@@ -2,7 +2,7 @@ import type { TierAgent } from '../harness/tier.ts'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import { toBalancerAnnouncement } from '../../src/cluster/tags/index.ts'
 
-/** Returns the number of replicas that a balancer announces for a pool. */
+/** Returns the desired number of replicas that a load balancer announces for a pool. */
 export async function wantedOn({ socket, name }: TierAgent, pool: string): Promise<number | undefined> {
   const { members } = await apiRequest(socket, 'GET /v1/members')
   return toBalancerAnnouncement(

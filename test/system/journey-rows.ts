@@ -6,7 +6,7 @@ export const ROWS_DOMAIN = 'orders.example.org'
 const PAUSE_MS = 100
 const TIMEOUT_MS = 10_000
 
-/** A visitor who writes numbered rows to the journey's database, until he is disposed of. */
+/** A client that writes numbered rows to the journey's database until it is disposed of. */
 export class RowWriter implements Disposable {
   readonly #confirmed: number[] = []
   #isOver = false
@@ -15,7 +15,10 @@ export class RowWriter implements Disposable {
     void this.#write()
   }
 
-  /** Waits for one more confirmed row. Then each confirmed row must be there, once. @returns their count */
+  /**
+   * Waits for one more row to be confirmed, then checks that the database has every confirmed row
+   * exactly once. Returns the number of confirmed rows.
+   */
   async check(): Promise<number> {
     const before = this.#confirmed.length
     await until(() => this.#confirmed.length > before, 'the database takes NO rows')

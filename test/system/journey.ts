@@ -1,7 +1,8 @@
 /**
- * Muster's main job, on two rented servers that have only sshd. Both become balancers, they talk through WireGuard, and
- * a hook moves the visitors' address. Each step is judged by what visitors get, and by the rows of a database.
- * journey.sh makes the network.
+ * Tests Muster's main use case on two rented servers that start out with only sshd. Both become load
+ * balancers and communicate over WireGuard, and a hook moves the virtual IP between them. Each step is
+ * checked against the responses that clients get, and the rows in a database. journey.sh creates the
+ * network.
  */
 import assert from 'node:assert/strict'
 import { appendFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
@@ -26,18 +27,21 @@ const VISITORS = {
   serverHeader: 'x-replica',
   echo: true,
 }
-/** Longer than the balancer's own waits, so a visitor sees each response. */
+/** Longer than the load balancer's own timeouts, so that a client sees every response. */
 const TIMEOUT_MS = 70_000
-/** A request that is open on a host without power gets no response at all. */
+/**
+ * A shorter timeout, because a request that is open on a host when it loses power never gets a
+ * response.
+ */
 const OUTAGE_TIMEOUT_MS = 10_000
-/** A step begins after so many responses. It ends when each host has given as many again. */
+/** A step begins after this many responses, and ends once each host has given this many more. */
 const RESPONSES_MIN = 15
-/** The output of a second deploy. */
+/** A second deploy must print fewer lines than this. */
 const LINES_MAX = 10
 const JOURNAL_LINES_SHOWN = 60
 
 const hosts = [1, 2].map(number => new Host(`host-${number}`, 10 + number, { network: PUBLIC_NETWORK }))
-/** A service with data begins on the first host. */
+/** A service with data is initially placed on the first host. */
 const [dataHost] = hosts as [Host]
 using provider = await Provider.start(hosts)
 try {
@@ -65,7 +69,7 @@ async function travel(): Promise<void> {
   await withoutLoss('a second deploy', async () => {
     await change('2')
     const lines = await runAsPlanned('deploy')
-    assert(lines.length < LINES_MAX, 'the output is too LONG') // without JSON, the address is one more line
+    assert(lines.length < LINES_MAX, 'the output is too LONG') // without JSON, the URL adds one line
     await expectVersion('2')
   })
   await expectRows()
@@ -95,7 +99,7 @@ async function travel(): Promise<void> {
   await expectRows()
 
   const { active, backup } = hostsByRole()
-  // Until the address has moved, nobody can answer. But no POST may run twice.
+  // Requests fail until the virtual IP has moved, but no POST may be executed twice.
   const outage = await visit(async load => {
     say(`${active.name} has the visitors, and loses its power`)
     await untilServed(load)
@@ -113,7 +117,8 @@ async function travel(): Promise<void> {
     await expectVersion('1')
   })
   assert.equal(provider.holder, backup.name, 'the address has moved BACK')
-  // Either balancer can have got the visitors first.
+  // Either load balancer may have been active first, so the database's host may not have lost power
+  // yet.
   if (active !== dataHost) {
     say(`${dataHost.name} has the database, and loses its power`)
     await dataHost.cutPower()
@@ -144,7 +149,7 @@ async function writeShop(): Promise<void> {
   writeFileSync(`${folder}/muster.yaml`, JSON.stringify(file))
 }
 
-/** Each version has its own secret, because a rollback must bring that back, too. */
+/** Each version has its own secret, to check that a rollback also restores the secret. */
 function secretOf(version: string): string {
   return `password-of-${version}`
 }
@@ -154,7 +159,10 @@ async function change(version: string): Promise<void> {
   await commit('shop', version)
 }
 
-/** Checks that the steps of the dry run are the steps that run. @returns the lines for people */
+/**
+ * Runs a command, and checks that it performs the same steps as its dry run.
+ * @returns The human-readable lines of its output.
+ */
 async function runAsPlanned(command: string): Promise<string[]> {
   const typeWith = async (options: string) => {
     const output = await type(`${command} ${options}`)
@@ -171,7 +179,7 @@ async function runAsPlanned(command: string): Promise<string[]> {
   return ran.lines
 }
 
-/** Types a command on the laptop. @returns its output */
+/** Runs a `muster` command on the operator's machine, and returns its output. */
 async function type(command: string, wantedStatus = 0): Promise<string> {
   const { status, output } = await muster('shop', ...command.split(' '))
   assert.equal(status, wantedStatus, `muster ${command} has ended with status ${status}:\n${output}`)
@@ -179,7 +187,9 @@ async function type(command: string, wantedStatus = 0): Promise<string> {
   return output
 }
 
-/** Runs a step while requests are open. Only a POST that is open at a kill may fail. */
+/**
+ * Runs a step under load. The only requests that may fail are POSTs that are in flight during a kill.
+ */
 async function withoutLoss(title: string, step: (load: LoadGenerator) => Promise<void>): Promise<void> {
   say(title)
   const stats = await visit(async load => {
@@ -189,7 +199,9 @@ async function withoutLoss(title: string, step: (load: LoadGenerator) => Promise
   assertNoLoss(stats)
 }
 
-/** Checks that each of these hosts answers new visitors, and that all responses have this version. */
+/**
+ * Checks that each of these hosts serves new clients, and that all responses come from this version.
+ */
 async function expectVersion(version: string, serving = hosts): Promise<void> {
   const wanted = serving.map(({ name }) =>
     JSON.stringify({ host: name, version, secret: secretOf(version) }),
@@ -209,7 +221,7 @@ function assertNoLoss(stats: LoadStats): void {
   assert(objections.length === 0, [...objections, ...examples].join('\n'))
 }
 
-/** Sends requests meanwhile, and then compares them with the application's ledger. */
+/** Sends requests while `meanwhile` runs, and then compares them with the application's ledger. */
 async function visit(
   meanwhile: (load: LoadGenerator) => Promise<void>,
   timeoutMs = TIMEOUT_MS,
@@ -217,7 +229,7 @@ async function visit(
   await using load = startLoad({ ...VISITORS, timeoutMs }, { clock: systemClock, random: systemRandom })
   await meanwhile(load)
   await load.stop()
-  // The ledger is a pipe. When this line has passed it, all earlier ones have.
+  // The ledger is a pipe, so once this line has come through, all earlier lines have too.
   const lastLine = crypto.randomUUID()
   appendFileSync(`${FILES}/ledger`, `${lastLine}\n`)
   const read = () => readFileSync(`${FILES}/executed`, 'utf8').split('\n')
@@ -229,7 +241,7 @@ function untilServed(load: LoadGenerator): Promise<void> {
   return until(() => load.stats().good >= RESPONSES_MIN, 'the site does NOT answer')
 }
 
-/** Waits until a host serves the site at its own address, with a certificate that visitors trust. */
+/** Waits until a host serves the site at its own address, with a certificate that clients trust. */
 async function untilBalances({ ip }: Host): Promise<void> {
   const options = `--noproxy '*' --cacert ${FILES}/root.crt --resolve ${DOMAIN}:443:${ip}`
   await eventually(
@@ -245,7 +257,7 @@ function hostsByRole(): { active: Host; backup: Host } {
     : { active: second, backup: first }
 }
 
-/** Reads the journal from the host's disk, so the host needs no power. */
+/** Reads the journal from the host's disk, so that this also works while the host is powered off. */
 async function showJournal({ name, disk }: Host): Promise<void> {
   const path = `test-logs/journey-${name}.log`
   const journal = await sh(`journalctl -o short-precise -D ${disk}/upper/var/log/journal`).catch(String)

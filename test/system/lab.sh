@@ -1,12 +1,12 @@
 #!/bin/sh
 # sh test/system/lab.sh        (npm run test:system -- lab)
 #
-# Runs the commands of examples/lab/README.md as they are written, and checks that they print what the README shows.
-# test/package/lab-variants.sh runs the sections that need more containers. Needs to be root.
+# Runs the commands in examples/lab/README.md exactly as written, and checks that they print what the README shows.
+# test/package/lab-variants.sh runs the sections that need more containers. Must run as root.
 set -eu
 cd "$(dirname "$0")/../.."
 
-package=systemd-sysv script=test:system # the journey has the same root, so it is made only once
+package=systemd-sysv script=test:system # reuses the journey's root file system
 . test/support/engine.sh
 . test/support/lab.sh
 

@@ -1,4 +1,4 @@
-// Loaded before the sample application. The file in `FAULT` names the fault that it has at the moment.
+// Loaded before the sample application, to inject the fault that is named in the file at `$FAULT`.
 import { existsSync, readFileSync } from 'node:fs'
 import { Server } from 'node:http'
 

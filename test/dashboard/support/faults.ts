@@ -1,4 +1,4 @@
-/** Faults that make requests fail in different ways, and what the summary must say of each. */
+/** Faults that make requests fail in different ways, and what the summary must say about each one. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,15 +13,15 @@ export interface Fault extends ShopOptions {
   readonly cause: (shop: Shop) => Promise<unknown> | void
   readonly summary: RegExp
   readonly detail?: RegExp
-  /** Absent: `degraded`, or `outage` if enough requests have failed. */
+  /** If omitted, expects `degraded`, or `outage` if enough requests have failed. */
   readonly status?: Status
-  /** The step that the page advises. */
+  /** The next step that the dashboard suggests. */
   readonly next?: RegExp
-  /** Checks an effect on users that the cluster's own load cannot see. */
+  /** Checks an effect on users that the shop's own load generator can't see. */
   readonly confirm?: (shop: Shop) => Promise<void>
 }
 
-/** The headline without an alert and without a failed request. */
+/** The headline when there are no alerts and no failed requests. */
 export const CALM = /^0 of [\d,]+ requests? failed in the last 5 minutes\.$/
 
 const fault =
@@ -32,7 +32,10 @@ const fault =
 const drain = (shop: Shop, server: string, ...flags: string[]) =>
   shop.tier.ask(shop.lb, 'drain', server, ...flags)
 
-/** All requests over HTTPS fail because of the certificate's date. A client that ignores it loses none. */
+/**
+ * Checks that every HTTPS request fails because the certificate has expired, and that a client that
+ * skips certificate verification loses no requests.
+ */
 async function confirmExpiry({ tier, hosts }: Shop): Promise<void> {
   const statsOf = async (insecure: boolean) => {
     await using load = loadOn(tier, { url: `https://${hosts.siteIp}:8443/`, insecure })
@@ -97,7 +100,7 @@ export const FAULTS: Readonly<Record<string, Fault>> = {
         tls: { bind: `${hosts.siteIp}:8443`, certificates: [pem] },
       }
       writeFileSync(file, JSON.stringify(config))
-      await tier.ask(lb, 'apply').catch(() => undefined) // it warns
+      await tier.ask(lb, 'apply').catch(() => undefined) // `muster apply` warns
     },
     summary: /The certificate old\.pem has expired\./,
     confirm: confirmExpiry,

@@ -1,4 +1,4 @@
-/** Hand-written states of a site, which a real cluster shows only with much effort. */
+/** Handwritten reports for states of a site that are hard to produce on a real cluster. */
 import type {
   Alert,
   ReportDeploy,
@@ -8,11 +8,11 @@ import type {
   ScaleReport,
 } from '../../../src/cluster/api/index.ts'
 
-/** The agent's clock. It is years behind that of the browser. */
+/** The time on the agent's clock, which is years behind the browser's. */
 export const NOW_MS = Date.UTC(2020, 11, 18, 14, 3, 52)
 const DAY_MS = 86_400_000
 const CRASH = 'Its last error: “connect ECONNREFUSED 10.0.0.31:5432”.'
-/** HTML, control characters, a change of the writing direction, and 100 kB without a space. */
+/** Hostile text: HTML, control characters, a right-to-left override, and 100 kB without a space. */
 export const BAD_TEXT = `<img src=x onerror="document.title='hacked'">\u0007\u001b[31m\u202e${'W'.repeat(100_000)}`
 
 const crashed = {
@@ -28,7 +28,7 @@ const drained = {
   sentence: 'anna drains it: “new disk”',
 } as const
 
-/** @param unusual by the number of the server, which begins at 1 */
+/** @param unusual Overrides for individual servers, keyed by server number (starting at 1). */
 function pool(
   name: string,
   count: number,
@@ -47,7 +47,7 @@ function pool(
   return { name, title: name, servers }
 }
 
-/** @param serving the replicas on each host */
+/** @param serving The number of replicas on each host. */
 function scaled(
   name: string,
   pool: string | undefined,
@@ -143,11 +143,11 @@ const crashing: HealthReport = {
   ],
 }
 
-/** The scripted agent lets all requests of a server with this note fail. */
+/** The scripted agent reports every request to a server with this note as failed. */
 export const erring = { needsLook: true, note: 'answers with errors' } as const
 const stopped = { state: 'out', needsLook: true, note: 'is stopped', address: undefined } as const
 
-/** Returns the pool of a Compose project with labels. */
+/** Returns the pool for a Compose project whose containers were discovered by their labels. */
 function labelPool(
   project: string,
   count: number,
@@ -212,10 +212,10 @@ function deploy(index: number, more: Partial<ReportDeploy> = {}): ReportDeploy {
   }
 }
 
-/** The scripted agent gives each application these deploys after its active one. */
+/** The older deploys that the scripted agent lists after an application's active deploy. */
 export const EARLIER_DEPLOYS = [deploy(61, { outcome: 'rolled back' }), deploy(62)]
 
-/** Returns a site with applications. The shop is the first, and has two pools. */
+/** Returns a site with `count` applications. The first one is the shop, which has two pools. */
 export function withApplications(count: number): HealthReport {
   const others = PROJECTS.split(' ').filter(name => name !== 'shop')
   const names = ['shop', ...others, ...others.map(name => `${name}-staging`)].slice(0, count)
@@ -249,7 +249,10 @@ function onHosts(
   return { name, title: name, servers }
 }
 
-/** A deploy of the shop has failed, and one of its replicas keeps crashing. The requests of the last application fail. */
+/**
+ * Adds three problems to a report: a deploy of the shop failed, one of the shop's replicas keeps
+ * crashing, and requests to the last application are failing.
+ */
 export function inTrouble(report: HealthReport): HealthReport {
   const [shop, ...others] = report.applications ?? []
   const last = others.at(-1)?.pools ?? []

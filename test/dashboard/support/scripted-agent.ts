@@ -1,4 +1,4 @@
-/** Serves the built page, and answers it as an agent would, with a report that a test has written. */
+/** Serves the built dashboard, and answers its API requests like an agent, using a test's report. */
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
@@ -55,17 +55,17 @@ const STEPS: Record<Range, readonly [count: number, stepMs: number]> = {
   '24h': [288, 300_000],
   '7d': [336, 1_800_000],
 }
-/** Nothing is known of this time. */
+/** A period for which there are no metrics. */
 const GAP = { fromMs: NOW_MS - 72 * 3_600_000, untilMs: NOW_MS - 48 * 3_600_000 }
 
 export class ScriptedAgent implements AsyncDisposable {
-  /** Method and address of each action that the page has asked for. */
+  /** The method and URL of each action that the dashboard has requested. */
   readonly actions: string[] = []
-  /** A frozen agent sends nothing. */
+  /** While this is true, the agent sends no events. */
   isFrozen = false
-  /** These sentences say which requests are missing in the metrics. */
+  /** Sentences that say which requests are missing from the metrics. */
   notes: readonly string[] = []
-  /** The code of a link is the role, and the key is the role, too. */
+  /** The valid keys. Each role's name serves both as its key and as the code in its login link. */
   readonly keys = new Set(['operator', 'viewer'])
   readonly streams = new Set<ServerResponse>()
   readonly #server = createServer((request, response) => this.#answer(request, response))
@@ -265,7 +265,10 @@ function isErring({ note }: ReportServer): boolean {
   return note === erring.note
 }
 
-/** Each server that is ready gets a share. Requests wait in an outage in which none fails. */
+/**
+ * Builds a traffic sample in which each ready server gets an equal share of the requests. During an
+ * outage in which no request fails, the sample shows requests waiting instead.
+ */
 function sampleOf({ pools, status }: HealthReport, atMs: number): TrafficSample {
   const rate = 60 + 5 * Math.sin(atMs / 400_000) + 3 * Math.sin(atMs / 7_000) * Math.sin(atMs / 17_000)
   const metrics = (servers: readonly ReportServer[]): TrafficMetrics => {
@@ -282,7 +285,7 @@ function sampleOf({ pools, status }: HealthReport, atMs: number): TrafficSample 
   }
   const all = pools.flatMap(({ servers }) => servers)
   const total = metrics(all)
-  // A large site gets the widest numbers.
+  // A large site gets very large numbers, to test the layout with the widest values.
   const counts = ({ requests, failed, times }: TrafficMetrics) => ({
     requests: requests * (pools.length > 20 ? 123_456 : 300),
     failed: failed * 300,

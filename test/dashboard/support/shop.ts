@@ -1,4 +1,7 @@
-/** A tier under load whose servers can get faults: the balancer `lb`, and `web-1` to `web-3`. */
+/**
+ * A tier under load, with the load balancer `lb` and the servers `web-1` to `web-3`. Tests can inject
+ * faults into the servers.
+ */
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { LoadGenerator } from '../../../src/load/index.ts'
@@ -14,14 +17,14 @@ export type ServerName = (typeof SERVERS)[number]
 const ENCRYPT = 'c2l4dGVlbiBieXRlIGtleQ=='
 
 export interface ShopOptions {
-  /** Settings of the pool `web`. */
+  /** Settings for the pool `web`. */
   readonly pool?: object
-  /** More settings of the service `web`. */
+  /** Additional settings for the service `web`. */
   readonly service?: object
   readonly config?: (tier: Tier) => MusterConfig
 }
 
-/** The steps of the dashboard's tests on a tier: faults of servers, the page, and the load. */
+/** Lets the dashboard's tests inject faults, open the dashboard and inspect the load on a tier. */
 export class Shop implements AsyncDisposable {
   readonly hosts: Machines
   readonly tier: Tier
@@ -48,7 +51,7 @@ export class Shop implements AsyncDisposable {
     return SERVERS.indexOf(server) + 2
   }
 
-  /** @param fault one of `fault.mjs`, or '' */
+  /** @param fault The name of a fault in `fault.mjs`, or '' for none. */
   setFault(server: ServerName, fault: string): void {
     writeFileSync(join(this.tier.directory, `${server}.fault`), fault)
   }
@@ -77,7 +80,7 @@ export class Shop implements AsyncDisposable {
     return page
   }
 
-  /** Counts the requests of the load that have got no good response. */
+  /** Counts the load generator's requests that didn't get a successful response. */
   failedCount(): number {
     const { lost, unknown } = this.load.stats()
     return lost + unknown

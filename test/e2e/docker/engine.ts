@@ -1,7 +1,7 @@
 import { afterAll, afterEach, beforeAll } from 'vitest'
 import { TestEngine } from '../../harness/docker-engine.ts'
 
-/** The engine for all tests with containers. Each one begins without containers. */
+/** The Docker daemon that the container tests share. Each test starts without any containers. */
 export let docker: TestEngine
 
 beforeAll(async () => {

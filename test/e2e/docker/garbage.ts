@@ -1,4 +1,4 @@
-/** An engine that answers garbage. The real engine gets all other requests. */
+/** Tests the agent behind a proxy that garbles some of Docker's responses, and forwards the rest. */
 import { createServer, request } from 'node:http'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
@@ -57,7 +57,7 @@ test('a garbled response from Docker produces a one-sentence error, and the agen
   garbage = { path: /containers\/\w+\/json/, body: '{"State":{}}' }
   await untilStatus(/its response to \/containers\/\w+\/json does not match/)
 
-  // Without its log, the container runs, and its end is seen.
+  // Even if its log can't be read, the container runs, and the agent notices when it exits.
   garbage = { path: /logs/, body: 'this is not a frame' }
   const { services } = await untilStatus(/^ready/)
   expect(services[1]).toMatchObject({ state: 'ready', restarts: 0 })

@@ -1,4 +1,4 @@
-/** Containers that others have started, found by their labels, on a real Docker engine. */
+/** Tests discovering containers that Muster didn't start by their labels, on a real Docker daemon. */
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
@@ -11,7 +11,7 @@ import { sentencesIn, Tier, type TierAgent, untilReady } from '../../harness/tie
 import { eventually } from '../../harness/wait.ts'
 import { apiRequest, buildWhyLines } from '../../../src/cluster/api/index.ts'
 
-/** Starts a site as its owner would. Its page is its name. */
+/** Starts a site with `docker run`, as its owner would. The site responds with its own name. */
 function run(name: string, options: string, image = IMAGE): void {
   const command = `echo ${name} >/index.html; exec httpd -f -p 80 -h /`
   docker.docker(`run -d --init --expose 80 --name ${name} ${options} ${image} sh -c '${command}'`)
@@ -19,7 +19,7 @@ function run(name: string, options: string, image = IMAGE): void {
 
 const discovers = () => ({ docker: { socket: docker.socket, discover: true } })
 
-/** Returns the page of a site, or the status if it is not 200. */
+/** Returns the body of a site's response, or the status code if it isn't 200. */
 function pageOf({ site }: Pick<Tier, 'site'>, host: string, path = '/'): Promise<string> {
   return new Promise((resolve, reject) => {
     const sent = request(site, { agent: false, path, headers: { host } }, response => {
@@ -81,7 +81,7 @@ test('a container gets requests according to its labels until it stops', async (
   docker.docker('stop -t 1 renamed')
   await untilReady(balancer, ['lb'])
 
-  // Somebody has begun to edit the file. That must not be applied.
+  // Someone is halfway through editing the file. Discovering a container must not apply their edit.
   const file = join(balancer.directory, 'muster.yaml')
   const unchanged = readFileSync(file, 'utf8')
   const config = JSON.parse(unchanged) as { balancer: { pools: object } }
@@ -94,7 +94,7 @@ test('a container gets requests according to its labels until it stops', async (
   expect(await pageOf(tier, 'other.test')).toBe('published')
   expect(await poolNames(balancer)).toEqual(['site_blog_test', 'site_shop', 'web'])
 
-  // A new agent goes on with the same sites and servers.
+  // After a restart, the agent continues with the same sites and servers.
   writeFileSync(file, unchanged)
   await tier.signal('lb', 'KILL')
   await balancer.process.exited
@@ -102,7 +102,7 @@ test('a container gets requests according to its labels until it stops', async (
   await untilReady(balancer, ['lb'])
   expect((await balancer.status()).balancer?.haproxy.reloads).toBe(0)
 
-  // What happens while the engine restarts is found afterwards.
+  // The agent catches up on changes that happen around a restart of Docker.
   docker.kill('SIGKILL')
   expect(await pageOf(tier, 'shop.test')).toBe('shop')
   await docker.start()
@@ -118,7 +118,7 @@ test('a container gets requests according to its labels until it stops', async (
 test('a load balancer on another host adds and removes the domains of containers', async () => {
   await using tier = await Tier.open()
   const encrypt = randomBytes(32).toString('base64')
-  const pools = { web: { hold: { time: '0s' } } } // it has no servers in this test
+  const pools = { web: { hold: { time: '0s' } } } // this pool stays empty in this test
   const balancer = tier.balancer({ encrypt }, {}, {}, { pools, labels: { hosts: 'shop.test' } })
   const cluster = { encrypt, join: [tier.gossip(1)] }
   const host = tier.muster('web-2', 2, { cluster, ...discovers() })
@@ -153,7 +153,7 @@ test("a container cannot take another site's requests or delay the load balancer
   docker.docker(`import -c 'LABEL muster.host=main.test' ${docker.directory}/image.tar labeled`)
   run('inherits', '', 'labeled')
   run('intruder', '-l muster.pool=web')
-  // HAProxy takes no interval of more than 24 days.
+  // HAProxy rejects intervals longer than 24 days.
   const check = 'traefik.http.services.app.loadbalancer.healthcheck'
   run('refused', `${app('refused')} -l ${check}.path=/ -l ${check}.interval=9999h`)
   run('red', app('red'))
@@ -183,7 +183,8 @@ test("a container cannot take another site's requests or delay the load balancer
   const config = JSON.parse(readFileSync(file, 'utf8')) as { balancer: { pools: object } }
   config.balancer.pools = { ...config.balancer.pools, added: {} }
   writeFileSync(file, JSON.stringify(config))
-  // HAProxy checks several files to find the refused site. On a busy machine, a client does not wait so long.
+  // Retry, because HAProxy has to check several files to find the refused site, and on a busy machine
+  // that takes longer than the API client's timeout.
   const plan = await eventually(() => apiRequest(balancer.socket, 'GET /v1/plan'), Boolean)
   expect(plan.refusal).toBeUndefined()
   await eventually(() => apiRequest(balancer.socket, 'POST /v1/apply', {}), Boolean)
@@ -193,10 +194,10 @@ test("a container cannot take another site's requests or delay the load balancer
     found => found.filter(name => name === 'site_app').length === 1,
   )
   expect(names).toContain('added')
-  await untilPage(tier, 'blue.test', '503') // the status shows a decision before HAProxy has it
+  await untilPage(tier, 'blue.test', '503') // the status changes before HAProxy does
 })
 
-/** Starts the balancer `lb`, which finds the containers, and the balancer `far` of another host. */
+/** Starts two load balancers: `lb`, which discovers the containers, and `far` on another host. */
 function twoBalancers(tier: Tier, more: object = {}) {
   const encrypt = randomBytes(32).toString('base64')
   const settings = { pools: { web: {} }, labels: { hosts: '*', pools: 'web' } }
@@ -310,7 +311,7 @@ test('an empty default pool returns 404, weights apply on a quiet site, and no s
   const { lb, far, farSite, encrypt } = twoBalancers(tier)
   run('heavy', '-p 80 -l muster.host=w.test -l muster.weight=19')
   run('light', '-p 80 -l muster.host=w.test')
-  // Each name has a pool, and a tag of 50 bytes.
+  // Each domain gets its own pool, and needs a tag of 50 bytes.
   const names = Array.from({ length: 16 }, (_, at) => `a-rather-long-name-of-a-site-${at}.test`)
   run('many', `-p 80 -e VIRTUAL_HOST=${names.join()}`)
   for (const balancer of [tier, farSite]) {

@@ -1,4 +1,4 @@
-/** The provider for containers with labels, on a real Docker engine. */
+/** Runs the conformance tests on the provider for labeled containers, with a real Docker daemon. */
 import { mkdtempSync, rmSync, symlinkSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -34,7 +34,7 @@ providerConformance('docker', async scope => {
     remove: async name => void docker.docker(`rm -f ${name}`),
     async fail() {
       rmSync(socket)
-      docker.docker('rename first renamed') // after an event, the provider asks the engine
+      docker.docker('rename first renamed') // an event makes the provider query Docker
       await until(() => containers.alerts().some(({ code }) => code === 'containers-unseen'))
     },
     repair: async () => symlinkSync(docker.socket, socket),

@@ -26,11 +26,11 @@ import {
   ProcessRuntime,
 } from '../../../src/host/supervisor/drivers/process/process-runtime.ts'
 
-/** The tests that both runtimes must pass, on real processes and a real Docker engine. */
+/** The tests that both runtimes must pass, with real processes and a real Docker daemon. */
 const deps = { clock: systemClock, random: seededRandom(1), log: silentLog }
 const LONG_TIMEOUT = { timeout: 50_000, interval: 10 }
 const NEVER = new AbortController().signal
-/** More requests than a start sends. */
+/** More than the number of requests that starting a container sends to Docker. */
 const REQUESTS = 24
 
 let directory: string
@@ -59,7 +59,9 @@ const KINDS = {
   container: (script: string) => makeServiceSpec('web', ['sh', '-c', script], { image: IMAGE }),
 } as const
 
-/** Makes the part of an agent that runs one service. The next agent uses the same directory. */
+/**
+ * Creates the part of an agent that runs one service. By default, successive agents share a directory.
+ */
 function agentFor(
   spec: ServiceSpec,
   own = directory,
@@ -129,7 +131,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
 
   test('is found by the next agent, which reads each log line once and sees it exit', async () => {
     const count = 'i=0; while [ $i -lt 200 ]; do i=$((i+1)); echo $i; sleep 0.01; done'
-    // It ends only after a signal, so a slow agent still finds it.
+    // The script keeps running until it gets a signal, so that even a slow agent finds it.
     const spec = specFor(`trap over=1 TERM; ${count}; until [ "$over" ]; do sleep 0.05; done`)
     const first = agentFor(spec)
     const started = await first.runtime.start(spec, NEVER)
@@ -176,7 +178,7 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     const { runtime, lines, reasons } = agentFor(spec)
     const error = await runtime.start(spec, NEVER).then(() => undefined, messageOf)
     await vi.waitFor(() => expect(error ?? reasons[0]).toBeDefined(), LONG_TIMEOUT)
-    expect(error ?? lines.join()).toMatch(/\/no\/such\/program|pid1: No such file/) // Podman has no path
+    expect(error ?? lines.join()).toMatch(/\/no\/such\/program|pid1: No such file/) // Podman omits the path
   })
 })
 
@@ -249,7 +251,7 @@ test('an expired registry login produces an error with advice', async () => {
   const { runtime } = agentFor(newest)
   vi.stubEnv('DOCKER_CONFIG', directory)
   onTestFinished(() => void vi.unstubAllEnvs())
-  // Each length has another padding in base64.
+  // These three lengths cover every kind of base64 padding.
   for (const auth of ['me:1', 'me:12', 'me:123'].map(btoa)) {
     writeFileSync(join(directory, 'config.json'), JSON.stringify({ auths: { [host]: { auth } } }))
     await expect(runtime.prepare?.(newest, true, NEVER)).rejects.toThrow(`docker login ${host}`)
@@ -257,7 +259,10 @@ test('an expired registry login produces an error with advice', async () => {
   }
 })
 
-/** A way to the engine that breaks for ever at a request, as if the agent had been killed there. */
+/**
+ * Starts a proxy for Docker's socket that fails permanently after `lastRequest` requests, as if the
+ * agent had been killed at that point.
+ */
 async function breakingSocket(
   directory: string,
   lastRequest: number,
@@ -315,7 +320,8 @@ test('the next agent recovers, no matter which Docker request a killed agent sen
     const next = agentFor(spec, own)
     if ((await next.runtime.adoptRunningInstance()) === undefined) await next.runtime.start(spec, NEVER)
     await vi.waitFor(() => expect([...killed.lines, ...next.lines]).toContain('up'), LONG_TIMEOUT)
-    // One that was created and never started can be left. The next start removes it.
+    // Only count running containers. A container that was created but never started may be left over,
+    // until the next start removes it.
     const running = () => docker.docker(`ps -q --filter label=muster.agent=${own}`)
     expect(running().split('\n')).toHaveLength(1)
     next.runtime.signal('SIGKILL', 'all')

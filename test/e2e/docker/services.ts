@@ -1,4 +1,4 @@
-/** Containers as services of the agent, on a real Docker engine. */
+/** Tests containers that the agent runs as services, on a real Docker daemon. */
 import { execFileSync } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { dirname, join, resolve } from 'node:path'
@@ -20,7 +20,7 @@ import {
 import { eventually } from '../../harness/wait.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 
-/** An agent whose service is the sample application in a container, with the Node of this machine. */
+/** Starts an agent that runs the sample application in a container, using this machine's Node. */
 function hostOf(tier: Tier, more: object): TierAgent {
   const { web } = tier.services('web-2', 2) as { web: { env: Record<string, string> } }
   const { PORT: _, ...env } = web.env
@@ -38,11 +38,16 @@ function hostOf(tier: Tier, more: object): TierAgent {
 }
 
 const NET = '10.99.7'
-/** Returns the main processes, because a container can start again. */
+/**
+ * Returns the PID of each container's main process. Unlike a container's ID, it changes on a restart.
+ */
 const containers = () =>
   docker.docker(`ps -q | xargs -r docker inspect -f '{{.State.Pid}}'`).split('\n').filter(Boolean)
 
-/** Published ports of loopback addresses end with the engine, so the hosts have other ones. */
+/**
+ * Gives the hosts addresses outside 127.0.0.0/8, because ports that are published on those addresses
+ * stop working when Docker exits.
+ */
 async function hosts(): Promise<TierHosts> {
   for (const host of [1, 2]) execFileSync('ip', ['addr', 'replace', `${NET}.${host}/32`, 'dev', 'lo'])
   return await openLoopback(NET)
@@ -57,7 +62,7 @@ async function expectNothingLost(tier: Tier, load: LoadGenerator): Promise<void>
 test("a site's only container loses no request when it is replaced, or when Docker hangs while the agent starts", {
   tags: 'slow',
 }, async () => {
-  // On a busy machine, the engine can need more than the default 10 s to replace a container.
+  // On a busy machine, Docker can take longer than the default of 10 s to replace a container.
   const hold = { time: '29s' }
   await using tier = await Tier.open()
   const balancer = tier.balancer({}, {}, {}, { pools: { web: { check: LONG_TIMEOUT_CHECK, hold } } })
@@ -134,7 +139,7 @@ test('a service that lacks its image, memory or a free port reports the problem,
     taken: /port.*3999|3999.* is already allocated/,
     well: /^ready$/,
   }
-  // The services start again and again, so each one shows its reason at other times.
+  // The services keep restarting, so they don't all show their reasons at the same time.
   for (const [name, reason] of Object.entries(wanted))
     await eventually(reasonsOf, reasons => reason.test(reasons[name] ?? ''))
   docker.docker('rm -f holder')
@@ -145,7 +150,7 @@ test('a service that lacks its image, memory or a free port reports the problem,
     ({ services }) =>
       services.every(({ name, state }) => state === 'ready' || !repaired.includes(name)),
   )
-  // A container that somebody removes is started again.
+  // If someone removes a container, the agent starts a new one.
   const [removed = ''] = docker.docker('ps -q --filter label=muster.service=well').split('\n')
   docker.docker(`rm -f ${removed}`)
   await eventually(

@@ -1,13 +1,19 @@
-/** The site of `address-maintenance.test.ts` and `address-faults.test.ts`. */
+/** The site that `address-maintenance.test.ts` and `address-faults.test.ts` share. */
 import { AddressTier } from '../../harness/address-tier.ts'
 import { TRANSFER_APP } from '../../harness/programs.ts'
 
-/** The setting `failover.drain`. It is well above the life of each connection that ends by itself. */
+/** The value of `failover.drain`. It is much longer than any connection that closes by itself. */
 export const DRAIN_MS = 10_000
-/** All hosts share one machine. While an agent starts there, a healthy server can miss the default of 500 ms. */
+/**
+ * The timeout is longer than the default of 500 ms because all hosts share one machine, where a healthy
+ * server can respond slowly while an agent is starting.
+ */
 const CHECK = { http: '/', timeout: '2s' }
 
-/** Starts three load balancers and two servers, and runs `work` once each load balancer could take the virtual IP. */
+/**
+ * Starts three load balancers and two servers, and runs `work` once every load balancer is ready to
+ * take over the virtual IP.
+ */
 export async function withThreeBalancers(work: (tier: AddressTier) => Promise<void>): Promise<void> {
   const balancer = { failover: { drain: `${DRAIN_MS}ms` }, pools: { web: { check: CHECK } } }
   const config = { balancers: 3, servers: 2, webapp: TRANSFER_APP, settings: () => ({ balancer }) }

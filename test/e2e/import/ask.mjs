@@ -1,7 +1,8 @@
 // node ask.mjs TIMES REQUEST…
 //
-// Sends each request several times, such as `http://10.0.0.1/ POST Host: a.example; Cookie: b=c`.
-// Prints a JSON list: for each request, the different responses that came, sorted.
+// Sends each request TIMES times. A request looks like this:
+// `http://10.0.0.1/ POST Host: a.example; Cookie: b=c`
+// Prints a JSON array that has, for each request, a sorted list of its distinct responses.
 import { request } from 'node:http'
 import { request as requestTls } from 'node:https'
 

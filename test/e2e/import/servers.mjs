@@ -1,7 +1,7 @@
 // node servers.mjs CERTIFICATE
 //
-// Web servers on all addresses of this host. Each response has the server's address, and the request
-// as the server has seen it.
+// Runs web servers on all of this host's addresses. Each response contains the server's address, and
+// the request as the server received it.
 import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { createServer } from 'node:http'

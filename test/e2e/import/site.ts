@@ -3,7 +3,7 @@ import { basename, join } from 'node:path'
 import { Namespace } from '../../harness/namespaces.ts'
 import { Tier } from '../../harness/tier.ts'
 
-/** The haproxy.cfg files in this directory. On the tier of `openSite`, they are in `/etc/haproxy`. */
+/** The HAProxy configurations in this directory. `openSite` makes them available in `/etc/haproxy`. */
 export const CONFIGS = readdirSync(import.meta.dirname)
   .filter(name => name.endsWith('.cfg'))
   .map(name => ({
@@ -11,15 +11,15 @@ export const CONFIGS = readdirSync(import.meta.dirname)
     text: readFileSync(join(import.meta.dirname, name), 'utf8'),
   }))
 
-/** The data in the comments at the top of a configuration. */
+/** The test data in the comments at the top of an HAProxy configuration. */
 export interface Expectations {
-  /** Variables in HAProxy's environment. */
+  /** Environment variables for HAProxy. */
   readonly env: Readonly<Record<string, string>>
-  /** For `ask.mjs`. */
+  /** The requests to send, in the format of `ask.mjs`. */
   readonly requests: readonly string[]
-  /** A pool, and a request that a new member of this pool gets. */
+  /** A pool, and a request that must reach a new member of that pool. */
   readonly member: readonly [pool: string, request: string] | undefined
-  /** The beginning of the sentence that refuses the file. */
+  /** The beginning of the error message, if the import must refuse the file. */
   readonly refusal: string | undefined
 }
 
@@ -36,8 +36,8 @@ export function expectationsOf(text: string): Expectations {
 }
 
 /**
- * Makes the network: the balancer is 10.0.0.1, and all addresses 10.0.1.… belong to a second host.
- * Puts the files that the configurations name in their places.
+ * Creates the network, in which the load balancer is 10.0.0.1, and all of 10.0.1.0/24 belongs to a
+ * second host. Also installs the files that the configurations refer to.
  */
 const SETUP = `: >"$0/net" && unshare --net="$0/net" ip link set lo up
 ip link set lo up
@@ -51,7 +51,7 @@ mkdir "$0/certs" && cat "$0/key" "$0/crt" >"$0/certs/site.pem"
 mount -t tmpfs tmpfs /run && mkdir -m 777 /run/haproxy
 mkdir -p /etc/haproxy && mount --bind "$0" /etc/haproxy && mount --bind "$0/hosts" /etc/hosts`
 
-/** The host with the web servers. The balancer is host 1. */
+/** The number of the host that runs the web servers. The load balancer is host 1. */
 export const SERVERS_HOST = 2
 
 /** Opens a tier with the network and the files that the configurations expect. Needs root. */
@@ -72,7 +72,7 @@ export async function openSite(): Promise<Tier> {
   return tier
 }
 
-/** Runs a command on the balancer to its end. */
+/** Runs a command on the load balancer, and waits for it to exit. */
 export async function outcomeOf(
   site: Tier,
   command: readonly string[],

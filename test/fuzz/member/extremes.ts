@@ -18,7 +18,10 @@ const TEXTS = [
   '\u{1F4A5}',
 ]
 
-/** Returns a number at an edge: of a data type, or of the limits that rise with the clock. */
+/**
+ * Returns a number at the boundary of a data type, or of one of the counter limits that rise with the
+ * wall clock (docs/decisions/0051).
+ */
 export function extremeNumber(random: Random, min = 0, max = Number.MAX_SAFE_INTEGER): number {
   const ms = Date.now()
   const seconds = Math.floor(Date.now() / 1_000)
@@ -27,7 +30,7 @@ export function extremeNumber(random: Random, min = 0, max = Number.MAX_SAFE_INT
   return Math.max(min, Math.min(max, chosen(numbers, random)))
 }
 
-/** Returns a name of the cluster, an invented name, or a hostile text. */
+/** Returns a name that is used in the test cluster, a made-up name, or a malicious string. */
 export function extremeText(random: Random, lengthMax = 5_000): string {
   const invented = [`x${random.below(1e6)}`, 'x'.repeat(lengthMax), chosen(TEXTS, random)]
   return chosen(random.below(2) === 0 ? WORDS : invented, random).slice(0, lengthMax)
@@ -36,9 +39,9 @@ export function extremeText(random: Random, lengthMax = 5_000): string {
 type Schema = z.core.JSONSchema.JSONSchema
 
 /**
- * Returns a function that makes extreme values of a schema. Patterns and refinements are not followed, so
- * some values are invalid.
- * @param bytesMax lists stop growing near this size of the JSON
+ * Returns a function that generates extreme values for a schema. It ignores patterns and refinements,
+ * so some values are invalid.
+ * @param bytesMax lists stop growing when the JSON approaches this size
  */
 export function extremesOf(schema: z.ZodType, bytesMax: number): (random: Random) => unknown {
   const root = z.toJSONSchema(schema, { unrepresentable: 'any' })

@@ -1,4 +1,6 @@
-/** A member that has the cluster key, and lies in every way that the wire allows. */
+/**
+ * A member that has the cluster key, and sends every kind of false message that the protocol allows.
+ */
 import { createSocket } from 'node:dgram'
 import { once } from 'node:events'
 import { deflateRawSync } from 'node:zlib'
@@ -34,7 +36,7 @@ export type Attack = (typeof ATTACKS)[number]
 
 export interface HostileConfig {
   readonly key: Uint8Array
-  /** The address of gossip. The next port answers other agents. */
+  /** The gossip address. The API for other agents listens on the next port. */
   readonly address: Address
   /** The gossip address of each honest member. */
   readonly victims: ReadonlyMap<string, Address>
@@ -46,7 +48,10 @@ const VERSIONS = [1, 5, 2, 2, 5, 5] as const
 const QUERIES = ['_serf_ping', '_serf_conflict', '_serf_install-key', '_serf_list-keys', 'other']
 const OWN_QUERIES = ['address-claim', 'service-use', 'traefik-use', 'pool', 'leave', 'local-replicas']
 const PEER_ROUTES = Object.entries(ALL_ROUTES).filter(([, { rights }]) => rights.includes('cluster'))
-/** A valid record near the limits. This member sends it for any member, so the victims take it for each that has its digest. */
+/**
+ * A valid record that is close to the size limits. This member serves it on behalf of any member, so
+ * the victims accept it for every member whose tag has its digest.
+ */
 const HUGE_RECORD = recordWith({
   pools: Object.fromEntries(
     Array.from({ length: 2_000 }, (_, i) => [`p${i}`, i < 1_500 ? '' : '1-65535']),
@@ -73,7 +78,10 @@ export class HostileMember implements AsyncDisposable {
     this.#keyring = new Keyring([config.key])
   }
 
-  /** Starts to answer: each ping with an ack, whoever is asked for, and each request with extreme values. */
+  /**
+   * Starts a member that acknowledges every ping, whichever member it is meant for, and answers every
+   * API request with extreme values.
+   */
   static async start(config: HostileConfig): Promise<HostileMember> {
     const member = new HostileMember(config)
     await member.#answerPings()
@@ -91,13 +99,13 @@ export class HostileMember implements AsyncDisposable {
     }
     const act = async () => {
       this.counts[attack]++
-      await acts[attack]().catch(() => undefined) // a refusal is the right response
+      await acts[attack]().catch(() => undefined) // the victim is expected to refuse
       return false as const
     }
     await poll(act, { pauseMs: PAUSES_MS[attack], signal: this.#stopping.signal })
   }
 
-  /** Sends one message of memberlist. For a message of Serf, see `asUser`. */
+  /** Sends one memberlist message. To send a Serf message, wrap it with `asUser`. */
   send(to: Address, message: PacketMessage): void {
     const options = { keyring: this.#keyring, random: this.#config.random, compress: false, crc: false }
     for (const packet of sealPacket([encodeMessage(message)], options))
@@ -227,7 +235,10 @@ export class HostileMember implements AsyncDisposable {
     return chosen(makers, random)()
   }
 
-  /** Returns the fields of an alive message. Half of the members are announced at this address, the others at their own or at an invented one. */
+  /**
+   * Returns the fields of an alive message. Half of the messages use the hostile member's address. The
+   * rest use the named member's real address, or a made-up address if there is no such member.
+   */
   #alive() {
     const { random, address, victims } = this.#config
     const node = this.#name()
@@ -257,7 +268,10 @@ export class HostileMember implements AsyncDisposable {
     return Object.fromEntries(Object.entries(all).filter(() => random.below(3) === 0))
   }
 
-  /** Returns the tag of a true record of extreme values, of a huge one, or a tag with damaged entries. */
+  /**
+   * Returns a record tag that holds a well-formed record with extreme values, the digest of
+   * `HUGE_RECORD`, or corrupt entries.
+   */
   #recordTag(): string {
     const { random } = this.#config
     const number = () => extremeNumber(random, 0, chosen([3, 200, 1_000, 2 ** 53], random))
@@ -307,7 +321,7 @@ export class HostileMember implements AsyncDisposable {
   }
 }
 
-/** Wraps a message of Serf into one of memberlist. */
+/** Wraps a Serf message in a memberlist user message. */
 export function asUser(message: SerfMessage): PacketMessage {
   return { type: 'user', body: encodeSerfMessage(message) }
 }

@@ -1,6 +1,6 @@
 /**
- * Runs the hostile member. It has a process of its own, because it needs seconds to make a large message, and
- * that time must not count as the silence of an agent.
+ * Runs the hostile member in a separate process, because building a large message takes seconds, and
+ * that time must not be mistaken for an unresponsive agent.
  */
 import { once } from 'node:events'
 import { seededRandom } from '../../../src/base/tools/index.ts'

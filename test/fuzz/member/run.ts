@@ -1,4 +1,7 @@
-/** Lets a hostile member attack real agents under load, and then follows the guide for a theft in docs/guides/keys.md. */
+/**
+ * Lets a hostile member attack real agents under load, and then recovers the cluster as described under
+ * "If a key was stolen" in docs/guides/keys.md.
+ */
 import { fork } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
@@ -33,7 +36,10 @@ export interface AttackConfig {
   readonly say: (line: string) => void
 }
 
-/** @returns what went wrong. `limits` are the times and sizes, which also depend on the machine */
+/**
+ * Runs the attack and returns what went wrong. `limits` lists the exceeded limits on response time and
+ * memory, which also depend on the machine.
+ */
 export async function runHostileMember(
   config: AttackConfig,
 ): Promise<{ faults: string[]; limits: string[] }> {
@@ -45,7 +51,8 @@ export async function runHostileMember(
     ready => ready.length === 2,
   )
   await using load = loadOn(tier)
-  for (const agent of agents) await tier.ask(agent, 'status') // loads the code that a cluster in use has loaded
+  // Make each agent load the code that it would already have loaded in a cluster that is in use.
+  for (const agent of agents) await tier.ask(agent, 'status')
   const watches = await attack(tier, agents, config)
   await load.stop()
   const limits = watches.flatMap(({ name, silenceMs, wallMsMax, firstMib, mibMax }) => {
@@ -64,7 +71,10 @@ export async function runHostileMember(
   return { faults, limits }
 }
 
-/** Gives the agents the variables that they have on a real host. One of them affects their memory. */
+/**
+ * Gives the agents the environment variables from `muster.service`, as on a real host, because one of
+ * them affects memory use.
+ */
 function useEnvironmentOfUnit(): void {
   const unit = new URL('../../../examples/service-managers/muster.service', import.meta.url)
   for (const [, name = '', value] of readFileSync(unit, 'utf8').matchAll(/^Environment=(\w+)=(.*)$/gm))
@@ -74,7 +84,8 @@ function useEnvironmentOfUnit(): void {
 function startHost(tier: Tier, host: number): TierAgent {
   const name = `web-${host}`
   const { web } = tier.services(name, host) as { web: { env: object } }
-  // Any member may scale. Without a limit, the replicas would take the machine that is measured.
+  // Any member can scale the service, so without a limit the replicas would overload the machine that
+  // is being measured.
   const scale = { min: 2, max: 4, max_per_host: 4 }
   const services = {
     web: { ...web, env: { ...web.env, PORT: undefined }, port: 'auto', scale },
@@ -107,7 +118,7 @@ async function attack(tier: Tier, agents: readonly TierAgent[], config: AttackCo
   }
 }
 
-/** Asks an agent again and again, and notes its slowest response and its largest memory. */
+/** Polls an agent, and records its longest unresponsive period and its peak memory use. */
 async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
   let hasEnded = false
   void agent.process.exited.then(() => (hasEnded = true))
@@ -121,7 +132,8 @@ async function watch(agent: TierAgent, { seconds, signal }: AttackConfig) {
     readSilence ??= timeSilence(pid)
     const response = await apiRequest(agent.socket, 'GET /v1/version').catch(() => undefined)
     const { ownMs, wallMs } = readSilence()
-    if (response !== undefined) readSilence = undefined // a timeout or an error ends no silence
+    // Only a successful response resets the stopwatch, so it keeps running after a timeout or an error.
+    if (response !== undefined) readSilence = undefined
     silenceMs = Math.max(silenceMs, ownMs)
     wallMsMax = Math.max(wallMsMax, wallMs)
     mibMax = Math.max(mibMax, await memoryMibOf(pid).catch(() => 0))
@@ -144,7 +156,10 @@ async function memoryMibOf(pid: number): Promise<number> {
   return Math.round(Number(/VmRSS:\s*(\d+)/.exec(status)?.[1] ?? 0) / 1024)
 }
 
-/** Returns the agent's pid in this namespace. In a namespace of its own, it is the child of `nsenter`. */
+/**
+ * Returns the agent's PID in this process's namespace. An agent that runs in its own namespace is the
+ * child of `nsenter`.
+ */
 function pidOf({ process: { identity } }: TierAgent): number {
   const isEntering = readFileSync(`/proc/${identity.pid}/comm`, 'utf8').startsWith('nsenter')
   return isEntering
@@ -152,7 +167,10 @@ function pidOf({ process: { identity } }: TierAgent): number {
     : identity.pid
 }
 
-/** Gives all hosts a new key. Then nothing of the thief may remain, and a drain and a deploy must work. */
+/**
+ * Replaces the cluster key on all hosts. Then checks that no trace of the attacker remains, and that a
+ * drain and a restart work.
+ */
 async function recover(
   tier: Tier,
   agents: readonly TierAgent[],
@@ -181,7 +199,7 @@ async function recover(
     )
   const { members } = await apiRequest(lb.socket, 'GET /v1/members')
   if (members.length !== NAMES.length) throw new Error(`${members.length} members remain`)
-  // The replicas that the thief has asked for fill the hosts until they have stopped.
+  // Wait for the extra replicas that the attacker requested to stop, because they fill the hosts.
   await eventually(
     async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
     ({ servers, scale }) =>

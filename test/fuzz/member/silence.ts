@@ -1,15 +1,20 @@
 /**
- * Measures how long a process leaves a request unanswered by its own fault. In the fuzz, three agents, the attacker
- * and the load share one machine, which real hosts do not. So the time in the kernel's run queue does not count.
+ * Measures how long a process leaves a request unanswered, excluding the time that it spends in the
+ * kernel's run queue. That time is excluded because the fuzz test runs three agents, the attacker and
+ * the load generator on one machine, whereas real hosts don't share their CPUs.
  */
 import { readFileSync } from 'node:fs'
 
-/** The shortest suspicion of the default profile. After a longer silence, the others could call the agent dead (docs/decisions/0051). */
+/**
+ * The shortest suspicion timeout in the default gossip profile. If an agent is unresponsive for longer,
+ * the other members could declare it dead (docs/decisions/0051).
+ */
 export const SILENCE_MS_MAX = 4_000
 
 /**
- * Starts a stopwatch. @returns a function that reads it. `ownMs` is the time in which the main thread of `pid` has
- * computed, was blocked or was stopped. If the kernel keeps no such numbers, it equals `wallMs`
+ * Starts a stopwatch, and returns a function that reads it. `ownMs` is the time that the main thread of
+ * `pid` spent running, blocked or stopped. It equals `wallMs` if the kernel doesn't provide scheduler
+ * statistics.
  */
 export function timeSilence(pid: number): () => { wallMs: number; ownMs: number } {
   const before = timesOf(pid)
@@ -17,14 +22,18 @@ export function timeSilence(pid: number): () => { wallMs: number; ownMs: number 
   return () => {
     const wallMs = performance.now() - startMs
     const after = timesOf(pid)
-    // Both processes can wait at once, and that time is subtracted twice. The CPU time counts in any case.
+    // If both processes wait for a CPU at once, that time is subtracted twice, so use the CPU time as a
+    // lower bound.
     const queuedMs = Math.max(0, after.queuedMs - before.queuedMs)
     const ownMs = Math.max(after.cpuMs - before.cpuMs, wallMs - queuedMs)
     return { wallMs: Math.round(wallMs), ownMs: Math.round(ownMs) }
   }
 }
 
-/** `queuedMs` also has the time of this process, which needs a CPU to send the request and to read the response. */
+/**
+ * `queuedMs` includes this process's time in the run queue, because it also needs a CPU to send the
+ * request and read the response.
+ */
 function timesOf(pid: number): { cpuMs: number; queuedMs: number } {
   const [cpuMs = 0, queuedMs = 0] = schedstatMsOf(pid)
   return { cpuMs, queuedMs: queuedMs + (schedstatMsOf(process.pid)[1] ?? 0) }
@@ -36,6 +45,6 @@ function schedstatMsOf(pid: number): number[] {
       .split(' ', 2)
       .map(ns => Number(ns) / 1e6)
   } catch {
-    return [] // the process may have ended
+    return [] // the process may have exited
   }
 }

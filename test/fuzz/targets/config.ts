@@ -3,7 +3,7 @@ import { ConfigError, loadConfig } from '../../../src/config/index.ts'
 import { kept } from '../corpus.ts'
 import { type Target, target } from '../target.ts'
 
-/** A machine that has one file. */
+/** Returns a fake host whose file system contains only one file. */
 function worldWith(path: string, text: string) {
   return {
     readText: () => text,
@@ -21,13 +21,19 @@ function worldWith(path: string, text: string) {
   }
 }
 
-/** How our own code breaks; whoever reads a file says so in a problem, as if the file were wrong. */
+/**
+ * Matches the messages of JavaScript runtime errors, which indicate a bug in our code. The
+ * configuration loader catches these errors, and reports them as if the file were invalid.
+ */
 const BROKEN =
   /not a function|not iterable|not defined|call stack|cannot (read|set) prop|Invalid (array|string) length/i
 
 type Input = Parameters<typeof loadConfig>[0]
 
-/** Read whole, or refused with a list of what is wrong in words that fit on a screen. */
+/**
+ * Loads a configuration, and returns whether it was accepted. If it is refused, checks that the list of
+ * problems has a limited size and doesn't hide a runtime error.
+ */
 function load(input: Input, path: string, bytes: Uint8Array): boolean {
   try {
     loadConfig(input, worldWith(path, Buffer.from(bytes).toString()))

@@ -28,7 +28,10 @@ interface Recorded {
 
 interface Framed extends Sample {
   readonly keyring: Keyring | undefined
-  /** True for bytes without framing: framed again after a change, they have a frame that is trusted. */
+  /**
+   * True if the bytes have no framing. Such a sample is usually framed after it is mutated, so that the
+   * frame is valid and the decoder reaches the contents.
+   */
   readonly isInner: boolean
 }
 
@@ -40,7 +43,10 @@ function framingOf({ key }: Recorded): Framing {
   return key === undefined ? 'plain' : 'encrypted'
 }
 
-/** Returns the recordings in this framing, and the contents of all recordings, to be framed so. */
+/**
+ * Returns the recordings that use `framing`, plus the unframed contents of all recordings, which get
+ * that framing after they are mutated.
+ */
 function samplesOf(transport: 'udp' | 'tcp', framing: Framing): Framed[] {
   return recorded<Recorded[]>('memberlist')
     .filter(vector => vector.transport === transport && vector.label === undefined)
@@ -65,7 +71,10 @@ function samplesOf(transport: 'udp' | 'tcp', framing: Framing): Framed[] {
     })
 }
 
-/** True when `read` does not refuse; `then` may not: it is about what we write ourselves. */
+/**
+ * Returns whether `read` accepted its input. Any error from `then` is a failure, because `then` only
+ * handles data that we encode ourselves.
+ */
 function isRead<T>(read: () => T, then?: (found: T) => void): boolean {
   let found: T
   try {
@@ -108,7 +117,7 @@ function packets(framing: Framing): Target {
             return parts.map(part => decodeMessage(part))
           }),
         messages => {
-          // An announcement without versions is read, and never passed on.
+          // An alive message without protocol versions can be decoded, but is never forwarded.
           for (const message of messages)
             if (message.type !== 'alive' || message.vsn !== undefined)
               decodeMessage(encodeMessage(message))
@@ -141,7 +150,10 @@ function streams(framing: Framing): Target {
   })
 }
 
-/** In up to four chunks, now and then byte by byte, as a slow or a malicious peer would send it. */
+/**
+ * Splits the bytes into up to four chunks, or occasionally into single bytes, as a slow or malicious
+ * peer would send them.
+ */
 export function* chunksOf(bytes: Uint8Array, random: Random): Generator<Uint8Array> {
   const chunkBytes =
     random.below(64) === 0 ? 1 : Math.max(1, Math.ceil(bytes.length / (1 + random.below(4))))
@@ -150,7 +162,10 @@ export function* chunksOf(bytes: Uint8Array, random: Random): Generator<Uint8Arr
 
 const MEMBERS_MAX = 64
 
-/** A member that takes all it can read into its own state: lists, suspicions, relays, queues. */
+/**
+ * Feeds the inputs to a member that keeps its state between them: the member list, suspicions, relayed
+ * pings and queues.
+ */
 const swim = target<Framed>({
   name: 'swim',
   family: 'binary',

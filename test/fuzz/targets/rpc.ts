@@ -52,10 +52,10 @@ const EVENTS: readonly SerfEvent[] = [
     respond: async () => {},
   },
 ]
-/** Nothing ever becomes late here. */
+/** A clock that stands still, so that no timeout ever fires. */
 const clock: Clock = { nowMs: () => 1000, after: () => ({ cancel: () => {} }) } as unknown as Clock
 
-/** An agent that answers everything at once, and tells a new listener of one event of each kind. */
+/** A fake agent that responds immediately, and sends each new listener one event of each kind. */
 const backend: RpcBackend = {
   members: () => [member, { ...member, name: 'db-1', status: 'failed' }],
   join: async addresses => ({ contacted: addresses.length, errors: [] }),
@@ -86,7 +86,10 @@ const backend: RpcBackend = {
   logs: { recent: () => ['2026/11/20 09:43:12 [INFO] agent: joined'], onLine: () => () => {} },
 }
 
-/** How our own code breaks, whoever catches it. */
+/**
+ * Matches the messages of JavaScript runtime errors, which indicate a bug in our code even if they were
+ * caught.
+ */
 const BROKEN =
   /undefined|null \(|not a function|not iterable|call stack|Invalid (array|string|typed)|out of (range|bounds)/i
 
@@ -168,7 +171,7 @@ const server = target<Sample>({
   },
 })
 
-/** Calls that a client may make; each returns the part of the response that proves that it was read. */
+/** The calls that a client can make. Each one resolves only after the client has read the response. */
 const CALLS: Readonly<Record<string, (client: RpcClient) => Promise<unknown>>> = {
   greet: client => client.logIn('sekret', 1000),
   members: client => client.members(),
@@ -189,7 +192,7 @@ async function lastOf<T>(items: AsyncIterable<T> | RpcSubscription<T>): Promise<
   return last
 }
 
-/** The part of a socket that the client touches. */
+/** A fake socket with only the methods that the client uses. */
 class Wire extends EventEmitter {
   readonly written: Uint8Array[] = []
   write(bytes: Uint8Array): boolean {
@@ -209,7 +212,10 @@ function clientOn(wire: Wire): RpcClient {
   return new RpcClient(wire as unknown as Socket, { clock, responseTimeoutMs: 1000 })
 }
 
-/** Asks our own agent, whose bytes are those of the recorded ones, for its response to a call. */
+/**
+ * Builds a sample from our own RPC server's response to a call. Our server sends the same bytes as the
+ * recorded Serf agents.
+ */
 async function answered(name: string, call: Answered['call']): Promise<Answered> {
   const wire = new Wire()
   const client = clientOn(wire)
@@ -228,7 +234,7 @@ async function answered(name: string, call: Answered['call']): Promise<Answered>
   return { name, call, bytes: name === 'greet' ? responses : responses.subarray(GREETED_BYTES) }
 }
 
-/** `{Error: "", Seq: 0}` */
+/** The length of the response to the handshake, which is `{Error: "", Seq: 0}`. */
 const GREETED_BYTES = 1 + 6 + 1 + 4 + 1
 
 const client = target<Answered>({
@@ -252,7 +258,10 @@ const client = target<Answered>({
     },
 })
 
-/** Now and then the connection ends before whoever asked has seen the response. */
+/**
+ * Usually gives the client time to process the response. Sometimes it doesn't, so that the connection
+ * closes before the caller has seen the response.
+ */
 async function settle(random: Random): Promise<void> {
   for (let turns = random.below(4) === 0 ? 0 : 12; turns > 0; turns--) await Promise.resolve()
 }

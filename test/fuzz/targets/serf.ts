@@ -21,7 +21,10 @@ import {
 import { kept, recordedSerf } from '../corpus.ts'
 import { type Sample, type Target, target } from '../target.ts'
 
-/** False when `read` refuses with a CodecError; `then` may not: it is about what was read, and about what we write ourselves. */
+/**
+ * Returns false if `read` refuses its input with a CodecError. Any error from `then` is a failure,
+ * because `then` only handles data that was already accepted or that we encode ourselves.
+ */
 function isRead<T>(read: () => T, then?: (found: T) => void): boolean {
   let found: T
   try {
@@ -50,7 +53,7 @@ const FILTERS: Sample[] = [
   { name: 'tags', tags: { role: '^web$' } },
 ].map(({ name, ...filters }) => ({ name, bytes: encodeFilters(filters)[0] as Uint8Array }))
 
-/** A message that can be read can be written and read again, and is the same then. */
+/** Checks that every message that decodes is unchanged by another round of encoding and decoding. */
 const messages = target({
   name: 'serf-messages',
   family: 'binary',
@@ -109,7 +112,7 @@ function coreOf(random: Random): SerfCore {
   return core
 }
 
-/** A member that hears nothing but this: in user messages, in push/pulls, on acks and as tags. */
+/** Feeds each input to a member as a user message, as push/pull state and as another member's tags. */
 const core = target({
   name: 'serf-core',
   family: 'binary',
@@ -141,7 +144,7 @@ const core = target({
   },
 })
 
-/** The position of a member stays a position, whatever others say of theirs. */
+/** Checks that a member's network coordinate stays finite, whatever coordinates others report. */
 const coordinates = target({
   name: 'coordinates',
   family: 'binary',
@@ -232,7 +235,10 @@ const EXPRESSION_WORDS = [
   '??',
 ]
 
-/** An untrusted expression, on untrusted tags: a response in bounded time, or none. */
+/**
+ * Checks that matching an untrusted regular expression against untrusted tags either finishes in
+ * bounded time or is refused.
+ */
 const expressions = target({
   name: 'expressions',
   family: 'text',
@@ -249,7 +255,7 @@ const expressions = target({
   },
 })
 
-/** Reading and scanning end at the same place. */
+/** Checks that the decoder and the scanner agree on where a value ends. */
 const values = target({
   name: 'msgpack',
   family: 'binary',
@@ -302,7 +308,7 @@ const LINES = [
   'not-alive: a\n',
 ]
 
-/** The lines kept of a broken file compact to a file that says the same. */
+/** Checks that compacting a damaged Serf snapshot file preserves the state from its valid lines. */
 const snapshots = target({
   name: 'snapshots',
   family: 'text',

@@ -1,8 +1,8 @@
 #!/bin/bash
 # bash intruder.sh <KEYS
 #
-# Tries to get Muster's keys and rights as www-data, the application's user. Fails if an attempt succeeds.
-# Root runs this script, so that it knows each file, socket and port, also those that www-data cannot see.
+# Tries to obtain Muster's keys and privileges as www-data, the application's user. Fails if any attempt succeeds. The
+# script itself runs as root, so that it can list every file, socket and port, including those that www-data can't see.
 # shellcheck disable=SC2038,SC2044,SC2086 # $places is several paths, and no path there has a space
 set -u
 keys=$(cat)
@@ -18,11 +18,12 @@ wrong() {
   status=1
 }
 
-refused() { # refused PATTERN COMMAND: it must fail for this reason, and not because it has a mistake
+# The command must fail with a message that matches the pattern, so that a typo can't pass as a refusal.
+refused() { # refused PATTERN COMMAND
   if said=$(as_user "$2" 2>&1 </dev/null) || ! grep -qE "$1" <<<"$said"; then wrong "$2: $said"; else echo "refused: $2"; fi
 }
 
-finds_nothing() { # finds_nothing TITLE COMMAND: the command gets the keys as input
+finds_nothing() { # finds_nothing TITLE COMMAND: the command gets the keys on standard input
   found=$(as_user "$2" <<<"$keys" 2>/dev/null)
   if [ -n "$found" ]; then wrong "$1: $found"; else echo "none: $1"; fi
 }
@@ -41,7 +42,7 @@ refused 'denied|Failed to connect to bus' 'systemctl restart muster'
 refused 'permissions' 'journalctl -u muster'
 refused "$denied" "kill -HUP $(systemctl show -P MainPID muster)"
 
-# An agent of its own, without the key. The test compares the cluster afterwards.
+# Start a separate agent that has no cluster key. applications.sh checks later that the cluster is unchanged.
 own=$(as_user 'mktemp -d')
 echo '{}' >"$own/muster.yaml"
 refused 'no peer from the join list' \
@@ -57,14 +58,14 @@ finds_nothing 'abstract sockets, which have no owner' "ss -xlH | grep ' @'"
 for address in $(ss -tulpnH | grep -E "pid=($(pgrep -d '|' -f 'muster agent|^haproxy'))," | awk '{ print $5 }' | sort -u); do
   case ${address##*:} in
     80 | 443) ;; # the site
-    7946) ;;     # gossip, which the agent above has tried
-    1936) refused st=DENY "! curl -si -d 's=%231&action=maint&b=web' http://$address/" ;; # all may read the statistics
+    7946) ;;     # gossip, which the intruder's agent already tried above
+    1936) refused st=DENY "! curl -si -d 's=%231&action=maint&b=web' http://$address/" ;; # anyone may read the statistics
     7947) refused 'curl: \((1|52|56)\)' "curl -sS -m 20 http://$address/v1/members" ;;
     *) for path in v1/status v1/members metrics; do refused 'error: 401' "curl -fsS -m 20 http://$address/$path"; done ;;
   esac
 done
 
-# --- files and variables ---
+# --- files and environment variables ---
 
 finds_nothing "files of Muster that it can change" \
   "for file in $(find $places /usr/lib/muster /lib/systemd/system/muster.service | xargs); do [ ! -w \$file ] || echo \$file; done"
@@ -78,7 +79,7 @@ everything='/etc /home /opt /root /run /srv /tmp /usr/lib/muster /usr/local /var
 finds_nothing 'a key in a file, a command line or a variable' "$search $everything"
 finds_nothing 'a private key of TLS' "grep -rlsE -D skip '^-+BEGIN.* PRIVATE KEY' $everything"
 
-# The search must be able to find something.
+# Check that the searches above can find anything at all.
 [ "$(wc -l <<<"$keys")" = 2 ] && $search /etc/muster <<<"$keys" >/dev/null || wrong 'root finds no key'
 [ -n "$(as_user "$search /proc/$app/environ" <<<PORT=)" ] || wrong "the application's variables were not searched"
 exit $status

@@ -1,4 +1,7 @@
-/** Two booted hosts with three applications, and a visitor for each of their stores who writes numbered rows. */
+/**
+ * A site with two booted hosts and three applications. For each of the applications' data stores, a
+ * client continuously writes numbered rows.
+ */
 import assert from 'node:assert/strict'
 import { once } from 'node:events'
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
@@ -52,7 +55,7 @@ const APPLICATIONS = {
   },
 }
 
-/** Returns a build command that reads the database, as a prerender does. */
+/** Returns a build command that queries the database, as a build that prerenders pages does. */
 export function buildThatRuns(query: string): string {
   return `python3 -c "import psycopg2; psycopg2.connect(user='postgres').cursor().execute('${query}')"`
 }
@@ -60,7 +63,10 @@ export function buildThatRuns(query: string): string {
 export const say = (line: string) => console.log(`[${Math.round(process.uptime())} s] ${line}`)
 export const otherThan = (host: Host) => (host === HOSTS[0] ? HOSTS[1] : HOSTS[0])
 
-/** Installs Python, Docker and the images, because no registry can be reached. All images share one layer. */
+/**
+ * Installs Python and Docker, and creates the images locally because no registry is reachable. All the
+ * images share one layer.
+ */
 export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   const tar = `${FILES}/image.tar`
   const image =
@@ -86,7 +92,7 @@ export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   await Promise.all(hosts.map(setUp))
 }
 
-/** Sends the visitors and the laptop to a balancer. */
+/** Points the applications' domains at a load balancer, for both the test's clients and `muster`. */
 export function pointDnsTo(host: Host): void {
   Application.entrance = host
   writeFileSync(
@@ -98,7 +104,7 @@ export function pointDnsTo(host: Host): void {
 }
 
 export class Application {
-  /** The balancer that the visitors use. */
+  /** The load balancer that the clients use. */
   static entrance: Host = HOSTS[1]
   readonly name: keyof typeof APPLICATIONS
   #confirmed: { store: string; number: number; atMs: number }[] = []
@@ -120,7 +126,7 @@ export class Application {
     await commit(name, 'first')
   }
 
-  /** Changes the service with the data, and the file's own keys. */
+  /** Changes the settings of the service that has the data, and the top-level keys of `muster.yaml`. */
   async edit(service: object, keys: object = {}): Promise<void> {
     const file = JSON.parse(readFileSync(this.#file, 'utf8'))
     Object.assign(file.services.db ?? file.services.web, service)
@@ -128,7 +134,7 @@ export class Application {
     await commit(this.name, String(Date.now()))
   }
 
-  /** Changes the service that the visitors reach. */
+  /** Changes the settings of the `web` service. */
   async editWeb(service: object): Promise<void> {
     const file = JSON.parse(readFileSync(this.#file, 'utf8'))
     Object.assign(file.services.web, service)
@@ -136,7 +142,7 @@ export class Application {
     await commit(this.name, String(Date.now()))
   }
 
-  /** Types a command on the laptop. @returns its output */
+  /** Runs a `muster` command on the client machine, checks its exit status, and returns its output. */
   async type(command: string, wanted = 0): Promise<string> {
     const { status, output } = await runAccepting(wordsOf(command), words =>
       muster(this.name, ...words),
@@ -146,7 +152,9 @@ export class Application {
     return output
   }
 
-  /** Types a command, and lets it fail when it has printed a text. */
+  /**
+   * Runs a command, and injects `fault` once the command has printed `words`. The command must fail.
+   */
   async interrupt(
     command: string,
     words: string,
@@ -160,7 +168,7 @@ export class Application {
     assert.notEqual(status, 0, 'the fault has come too LATE')
   }
 
-  /** Returns the volume as the status has it. */
+  /** Returns the application's volume, as `muster status` reports it. */
   async volume(): Promise<{ host: Host; copyMs?: number }> {
     const [volume] = JSON.parse(
       await Application.entrance.sh(`muster status ${this.name} -o json`),
@@ -173,8 +181,9 @@ export class Application {
   }
 
   /**
-   * Waits for one more confirmed row. Then each confirmed row must be there.
-   * @param restored the output of a restore. It excuses the rows from the time that it names until its end
+   * Waits until each store confirms one more row, and then checks that no confirmed row is missing.
+   * @param restored the output of a restore. Rows written between the snapshot time that it names and
+   * this call may be missing
    */
   async check(restored?: string): Promise<void> {
     const namedMs = restored ? Date.parse(/as it was at (.*? UTC)/.exec(restored)?.[1] ?? '') : Infinity

@@ -1,7 +1,8 @@
 #!/bin/sh
 # sh test/package/deploy/make-image.sh PACKAGE…
 #
-# Prints the files of an image with Debian packages, for `docker import`, because no registry can be reached.
+# Writes a tar archive of a root file system with the given Debian packages to standard output, for `docker import`. The
+# tests build their images this way because no registry is reachable.
 set -eu
 root=$SITE_FILES/image-$1
 mkdir "$root" && mount -t tmpfs tmpfs "$root" && mkdir "$root/upper" "$root/work"

@@ -1,5 +1,6 @@
 #!/bin/sh
-# The entrypoint of the image that the tests make from Debian's MariaDB. It has the volume and the variables of the official image.
+# The entrypoint of the image that the tests build from Debian's MariaDB package. It uses the same volume and
+# environment variables as the official image.
 set -eu
 [ "$1" = mariadbd ] || exec "$@"
 install -d -o mysql -g mysql /run/mysqld /var/lib/mysql

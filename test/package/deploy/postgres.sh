@@ -1,6 +1,7 @@
 #!/bin/sh
-# The entrypoint of the image that the tests make from Debian's PostgreSQL. It has the user id, the volume and the
-# variables of the official image. postgres.options has the rest, for `docker import`.
+# The entrypoint of the image that the tests build from Debian's PostgreSQL package. The image uses the same user ID,
+# volume and environment variables as the official one. postgres.options contains the remaining settings, as options for
+# `docker import`.
 set -eu
 [ "$1" = postgres ] || exec "$@"
 if [ "$(id -u)" = 0 ]; then

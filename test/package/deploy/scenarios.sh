@@ -1,8 +1,9 @@
 #!/bin/sh
 # sh scenarios.sh [code] [image]        test/package/deploy.sh runs this on its laptop
 #
-# Deploys each application, and changes it under load. Fails if a request was lost or ran twice, unless the version answers
-# 500, or if a script of a page got 404. The laptop is also the hosts' neighbour.
+# Deploys each application, and changes it under load. Fails if a page's script got a 404, or if a request was lost or
+# executed twice (except while deploying the version that responds with 500). The laptop is on the same network as the
+# hosts, so it also plays an untrusted neighbor.
 set -eu
 here=$(cd "$(dirname "$0")" && pwd)
 export SECRET=first-secret DB_PASSWORD=password-of-db
@@ -15,7 +16,7 @@ commit() { echo "$1" >version && git add . && git commit -qm "version $1"; }
 database() { ssh web-1 'sudo docker ps -q --filter ancestor=postgres:15 | xargs sudo docker inspect -f {{.State.StartedAt}}'; }
 expect_same_database() { [ -z "${started:-}" ] || [ "$(database)" = "$started" ] || fail 'a deploy has RESTARTED the database'; }
 
-# Asks for pages, and for the script of each, as a browser does. Prints the status of each script.
+# Requests pages and each page's script, as a browser does. Prints the status code of each script request.
 browse() {
   while :; do
     version=$(curl -fs "$url" | cut -d '"' -f 4)
@@ -25,10 +26,11 @@ browse() {
   done
 }
 
-# The command prints the bytes that it has sent to each host. This adds its seconds, and keeps its exit status.
+# `muster` prints how many bytes it sent to each host. This wrapper also prints the duration, and saves the exit status
+# in ~/status.
 deploy='start=$(date +%s); muster "${@:-deploy}"; echo $? >~/status; echo "status $(cat ~/status) after $(($(date +%s) - start)) s"'
 
-expect() { # expect STATUS VERSION: checks how the deploy has ended, and what all servers and workers run now
+expect() { # expect STATUS VERSION: checks the deploy's exit status, and the version of the servers and workers
   [ "$(cat ~/status)" = "$1" ] || fail "the deploy has NOT ended with status $1"
   for _ in 1 2 3 4 5 6; do
     curl -fsS "$url" | node -e 'const { version, secret } = JSON.parse(fs.readFileSync(0))
@@ -54,7 +56,7 @@ under_load() { # under_load TITLE STATUS VERSION [COMMAND]
   expect "$status" "$wanted"
 }
 
-is_closed() { # is_closed IP:PORT: a host of the application can connect, but the neighbour cannot
+is_closed() { # is_closed IP:PORT: checks that one of the application's hosts can connect, but a neighbor cannot
   connect="timeout 5 bash -c ': </dev/tcp/${1%:*}/${1#*:}'"
   ssh lb-1 "$connect" || fail "lb-1 does NOT reach $1"
   ! sh -c "$connect" 2>/dev/null || fail "$1 is OPEN to a neighbour"
@@ -85,7 +87,7 @@ for application; do
 
   commit 2
   under_load 'version 2' 0 2
-  if [ "$application" = code ]; then # as after a boot, the agent must mount the layer from inside of its unit
+  if [ "$application" = code ]; then # as after a boot, the agent must mount the layer from inside its systemd unit
     muster run web --host web-1 -- touch note.tmp
     ssh web-1 'grep -o "/var/lib/muster/[^ ]*/current/app" /proc/1/mounts | xargs sudo umount --lazy && sudo pkill -KILL -u muster-code'
     timeout 120 sh -c "until ssh web-1 \"pgrep -fx '$worker'\" >/dev/null; do sleep 1; done" || fail 'the worker is NOT back'
@@ -115,7 +117,7 @@ a second line"
   under_load 'a rollback on the third host' 0 2 rollback
   under_load 'back to version 5' 0 5 rollback "$name"
   echo "// another build, for $application" >>~/muster/dist/main.js
-  # web-2 is as after a power loss in its last upgrade.
+  # Make web-2 look as if it had lost power during its last upgrade.
   ssh web-2 "sudo sed -i '/^Package: muster$/ { n; s/ok installed/reinstreq half-installed/ }' /var/lib/dpkg/status
     sudo touch /var/lib/dpkg/updates/0000; sudo mkdir -p /var/tmp/muster.before"
   under_load 'another build of Muster' 0 5

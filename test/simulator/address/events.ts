@@ -1,8 +1,8 @@
-/** The faults and the planned events of a random run. Each one ends by itself. */
+/** The faults and planned events of a randomized test. All of them are temporary. */
 import { type Host, IP, POOLS } from './host.ts'
 import type { Site, Way } from './site.ts'
 
-/** Begins a fault. @returns a function that repairs it */
+/** Starts a fault, and returns a function that repairs it. */
 type Fault = (host: Host, site: Site) => () => void
 
 export const FAULTS = {
@@ -39,7 +39,10 @@ export const FAULTS = {
   'and the others are split': (_, site) => close(site, ['vrrp', 'reports']),
 } satisfies Record<string, Fault>
 
-/** An operator does these things. `Operator` keeps one balancer out of them, so that the address has a place. */
+/**
+ * The actions that an operator performs. `Operator` never drains, reboots or upgrades all load
+ * balancers at once, so that one of them can always hold the virtual IP.
+ */
 export const PLANNED = ['move', 'two moves', 'drain', 'reboot', 'upgrade'] as const
 
 const RETRY_MS = 250
@@ -48,10 +51,10 @@ const MOVE_WAIT_MS = 15_000
 export class Operator {
   readonly #site: Site
   readonly #isForced: boolean
-  /** The balancers that are drained, reboot or get an upgrade. */
+  /** The load balancers that are being drained, rebooted or upgraded. */
   readonly #busy = new Set<Host>()
 
-  /** @param isForced each move has `--yes`, so it does not wait for the running one */
+  /** @param isForced if true, switchovers don't wait for the previous one, as with `--yes` */
   constructor(site: Site, isForced: boolean) {
     this.#site = site
     this.#isForced = isForced
@@ -76,7 +79,10 @@ export class Operator {
     if (event === 'reboot') host.stop(() => after(random.below(5_000), () => host.boot()))
   }
 
-  /** Does what `muster move-address` does: asks the active balancer, and waits while a move runs. */
+  /**
+   * Simulates `muster move-address`: sends the request to the active load balancer, and retries while
+   * another switchover is in progress.
+   */
   moveTo(to: Host, untilMs = this.#site.clock.nowMs() + MOVE_WAIT_MS): void {
     const { clock } = this.#site
     const [active] = this.#site.active()

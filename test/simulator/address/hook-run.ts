@@ -1,4 +1,4 @@
-/** One random test of `failover.hook` (docs/internals/simulation.md). */
+/** One randomized test of `failover.hook`. See docs/internals/simulation.md. */
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import {
   type Application,
@@ -9,7 +9,11 @@ import {
   HookSite,
 } from './hook-site.ts'
 
-/** The cases in which two hosts cannot know enough. Each begins a row of the table in docs/guides/high-availability.md. */
+/**
+ * The known limitations: cases in which two hosts don't have enough information to decide correctly.
+ * Each text is the first cell of a row in the table of network partitions in
+ * docs/guides/high-availability.md.
+ */
 export const LIMITS = {
   cut: "The hosts can't reach each other at all",
   death: 'During a partition, the host that receives the traffic dies',
@@ -19,17 +23,23 @@ export const LIMITS = {
 export interface HookOutcome {
   readonly moves: number
   readonly problems: readonly string[]
-  /** One entry for each time that a limit has excused something. */
+  /** One entry for each failed check that was excused by a known limitation. */
   readonly excuses: readonly (keyof typeof LIMITS)[]
 }
 
 const STEPS = 8
 const FAULTS_MAX = 2
-/** All waits end within the first time. Nothing may move in the second. */
+/**
+ * All of the failover's delays end within `SETTLE_MS`. No traffic may move in the `REST_MS` after it.
+ */
 const SETTLE_MS = 70_000
 const REST_MS = 25_000
 
-/** Begins or repairs one fault at a time, and judges each move that follows. @param print gets a line for each event */
+/**
+ * Injects overlapping faults and repairs them. Then starts or repairs one fault at a time, and checks
+ * each failover that follows.
+ * @param print called with a log line for each event
+ */
 export async function runHook(seed: number, print?: (line: string) => void): Promise<HookOutcome> {
   const random = seededRandom(seed)
   const site = new HookSite(seed, pick(random, ['DNS', FLOATING]), applicationsOf(random))
@@ -47,7 +57,7 @@ export async function runHook(seed: number, print?: (line: string) => void): Pro
     print?.(`${site.clock.nowMs() / 1_000} s: ${index < 0 ? '' : 'repaired: '}${host} ${kind}`)
     return [host, kind] as const
   }
-  // First the faults overlap. Nothing of them may stay.
+  // In the first phase, the faults overlap. Once they are repaired, they must have no lasting effect.
   for (let step = 0; step < STEPS; step++) {
     await site.run(random.below(12_000))
     site.toggle(...change())
@@ -65,7 +75,7 @@ class Judge {
   readonly excuses: (keyof typeof LIMITS)[] = []
   readonly #site: HookSite
   readonly #print: ((line: string) => void) | undefined
-  /** The limits that apply until the balancers have met again. */
+  /** The known limitations that apply until the load balancers can reach each other again. */
   readonly #limits = new Set<keyof typeof LIMITS>()
 
   constructor(site: HookSite, print: ((line: string) => void) | undefined) {

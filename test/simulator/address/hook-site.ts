@@ -1,4 +1,7 @@
-/** Two balancers with `failover.hook`, and perhaps a third host. They run the real election, probes and hook. The rest is a model. */
+/**
+ * Simulates two load balancers with `failover.hook`, and optionally a third host. The load balancers
+ * run the real code for the election, the probes and the hook. Everything else is a model.
+ */
 import {
   HookFailover,
   LocalBalancer,
@@ -12,7 +15,7 @@ import { VirtualClock } from '../virtual-clock.ts'
 export const BALANCERS = ['a', 'b']
 export const FLOATING = '203.0.113.50'
 
-/** A host's name stands for its address in the cluster, too. In upper case, it is its public address. */
+/** A host's name doubles as its address within the cluster, and in upper case as its public address. */
 export interface Application {
   readonly name: string
   readonly hosts: readonly string[]
@@ -21,10 +24,14 @@ export interface Application {
 }
 
 /**
- * - `dead`: it has no power. `offline`: it runs, and no packet passes. `closed`: its public ports.
- * - `tunnel`: it reaches no other host in the cluster, and none reaches it. `path`: the same at their public addresses.
- * - `one-way`: it cannot connect to the others, but they to it.
- * - `provider`: its calls fail.
+ * The faults that a host can have:
+ * - `dead`: the host has no power.
+ * - `offline`: the host is running, but can't send or receive any packets.
+ * - `closed`: the host's public ports are closed.
+ * - `tunnel`: the host and the other hosts can't reach each other at their cluster addresses.
+ * - `path`: like `tunnel`, but the public addresses are affected too.
+ * - `one-way`: the host can't connect to the other hosts, but they can connect to it.
+ * - `provider`: the hook's calls to the hosting or DNS provider fail on this host.
  */
 export const FAULT_KINDS = [
   'dead',
@@ -41,7 +48,7 @@ export interface HookMove {
   readonly atMs: number
   readonly to: string
   readonly names: readonly string[]
-  /** The change in the number of served names. */
+  /** How much the move changed the number of domains that are served. */
   readonly gain: number
 }
 
@@ -51,11 +58,14 @@ interface Agent {
   readonly pass: () => void
 }
 
-/** More than the longest chain of promises behind a probe or a call. */
+/** Enough microtask turns for the longest promise chain that follows a probe or a hook call. */
 const PROMISE_TURNS = 12
 const PASS_MS = 250
 const PROBE_MS = 1_500
-/** Gossip and HAProxy's checks notice a cut after this time, and its end after half of it. */
+/**
+ * Gossip and HAProxy's health checks detect a network partition after this time, and detect its end
+ * after half this time.
+ */
 const NOTICE_MS = 6_000
 const FAILOVER = { interval: 100, drain: 60_000, hook: 'hook' }
 
@@ -65,20 +75,23 @@ export class HookSite {
   readonly ip: string
   readonly hosts: readonly string[]
   readonly applications: readonly Application[]
-  /** Maps each name to the balancer that gets its visitors. */
+  /** Maps each domain to the load balancer that receives its traffic. */
   readonly records = new Map<string, string>()
   readonly moves: HookMove[] = []
-  /** The balancers that have told of a move, in order. */
+  /** The load balancers that have reported taking over traffic, in chronological order. */
   readonly told: string[] = []
   readonly agents = new Map<string, Agent>()
-  /** Maps a balancer to the time until which it notices no change of a host. */
+  /** For each load balancer, the time until which it doesn't notice hosts going up or down. */
   readonly lagsUntilMs = new Map<string, number>()
-  /** The tunnel between the two balancers is down until this time. After a cut, each pair of hosts meets again by itself. */
+  /**
+   * The tunnel between the two load balancers stays down until this time. This simulates that each pair
+   * of hosts reconnects independently after a network partition.
+   */
   balancersMeetAtMs = 0
   readonly #faults = new Set<string>()
   #hasResolved = false
 
-  /** @param ip `DNS`, or `FLOATING` */
+  /** @param ip `DNS` for DNS failover, or `FLOATING` for a floating IP */
   constructor(seed: number, ip: string, applications: readonly Application[]) {
     this.random = seededRandom(seed)
     this.ip = ip
@@ -96,7 +109,7 @@ export class HookSite {
     return kinds.some(kind => this.#faults.has(`${host} ${kind}`))
   }
 
-  /** Begins a fault, or repairs it. */
+  /** Starts a fault, or repairs it if the host already has it. */
   toggle(host: string, kind: FaultKind): void {
     if (!this.#faults.delete(`${host} ${kind}`)) this.#faults.add(`${host} ${kind}`)
     if (kind !== 'dead' || !BALANCERS.includes(host)) return
@@ -112,7 +125,10 @@ export class HookSite {
     this.clock.advance(untilMs - this.clock.nowMs())
   }
 
-  /** Returns the names for which visitors would get a page at a balancer. Default: where each leads. */
+  /**
+   * Returns the domains that `balancer` could serve. Without an argument, it checks each domain on the
+   * load balancer that the domain currently points to.
+   */
   servedAt(balancer?: string): string[] {
     return this.applications.flatMap(({ name, hosts, database }) => {
       const at = balancer ?? this.records.get(name)
@@ -121,7 +137,7 @@ export class HookSite {
     })
   }
 
-  /** True if one host can connect to another: in the cluster, or at its public address. */
+  /** Returns true if `from` can connect to `to`'s cluster address or, if `isPublic`, its public one. */
   reaches(from: string, to: string, isPublic = false): boolean {
     if (from === to) return true
     const areBalancers = BALANCERS.includes(from) && BALANCERS.includes(to)

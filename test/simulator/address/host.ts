@@ -1,4 +1,7 @@
-/** One balancer. It runs the real `LocalBalancer`. The agent's loop, keepalived, HAProxy and the kernel are models. */
+/**
+ * A simulated load balancer that runs the real `LocalBalancer` class. The agent's control loop,
+ * keepalived, HAProxy and the kernel are models.
+ */
 import type { Clock, Random, Timer } from '../../../src/base/tools/index.ts'
 import {
   type AddressFacts,
@@ -15,7 +18,7 @@ export const IP = '10.0.0.50'
 export const POOLS = 2
 export const FAILOVER = { interval: INTERVAL_MS, drain: 10_000, hook: null }
 
-/** The things around a host. */
+/** The network and the cluster that a host interacts with. */
 export interface Lan {
   readonly clock: Clock
   readonly random: Random
@@ -39,25 +42,25 @@ interface Agent {
   forwarding: AddressFacts['forwarding']
   counted: AddressFacts['counted']
   isUnanswered: boolean
-  /** The slow commands that run. */
+  /** The names of the slow commands that are currently running. */
   readonly jobs: Set<string>
 }
 
 const PASS_EVERY_MS = 250
-/** After a cut, HAProxy's checks need at least this long to bring a server back. */
+/** After a network outage, HAProxy's health checks need at least this long to mark a server as up. */
 const CHECK_MS = 500
 
 export class Host {
   readonly name: string
   readonly source: string
   power: 'on' | 'off' | 'frozen' = 'off'
-  /** False if no packet passes the cable, although the interface is up. */
+  /** If false, the host can't send or receive packets, even though its interface is up. */
   hasCable = true
   haproxy: HealthFacts['haproxy'] = 'running'
   livePools = POOLS
   isDrained = false
   hasLeft = false
-  /** The balancer to which the kernel forwards the packets of unknown connections. */
+  /** The load balancer to which the kernel forwards the packets of unknown connections. */
   forwardsTo: string | undefined
   agent: Agent | undefined
   keepalived: Vrrp | undefined
@@ -98,7 +101,7 @@ export class Host {
     this.agent = this.keepalived = this.forwardsTo = this.#saved = undefined
   }
 
-  /** keepalived, HAProxy and the nft table go on without the agent. */
+  /** Kills only the agent. keepalived, HAProxy and the nftables table keep working without it. */
   killAgent(): void {
     if (this.agent === undefined) return
     const { election, balancer } = this.agent
@@ -129,13 +132,16 @@ export class Host {
     this.after(0, loop)
   }
 
-  /** The next pass of the agent starts another keepalived. */
+  /** Kills keepalived. The agent restarts it in its next pass. */
   killKeepalived(): void {
     this.keepalived?.kill()
     this.keepalived = undefined
   }
 
-  /** Stops as after SIGTERM: hands over, waits for the connections, and loses power. */
+  /**
+   * Shuts down gracefully, as after SIGTERM: moves the virtual IP to another load balancer, waits for
+   * open connections to finish, and powers off.
+   */
   stop(onEnd: () => void): void {
     const { agent } = this
     const { clock } = this.#lan
@@ -156,7 +162,9 @@ export class Host {
     look()
   }
 
-  /** Sets a timer of a process on this host. It waits during a freeze, and ends with the power. */
+  /**
+   * Sets a timer for a process on this host. A freeze delays the timer, and a power loss cancels it.
+   */
   after(delayMs: number, fn: () => void): Timer {
     const { clock, random } = this.#lan
     const boot = this.#boots
@@ -169,7 +177,7 @@ export class Host {
     return { cancel: () => timer.cancel() }
   }
 
-  /** Makes one pass of the agent: observe, decide, apply. */
+  /** Runs one pass of the agent's control loop: observe, decide, apply. */
   pass(): void {
     const { agent } = this
     if (agent === undefined || this.power !== 'on') return
@@ -246,7 +254,10 @@ export class Host {
     this.#lan.sendReport(this, { ...report, version: this.#version })
   }
 
-  /** Runs a slow command, unless it runs already. @param work returns true if the agent should look again */
+  /**
+   * Simulates a slow command, unless the same command is already running.
+   * @param work performs the command's effect, and returns true if the agent should run another pass
+   */
   #start(agent: Agent, job: string, minMs: number, work: () => boolean): void {
     if (agent.jobs.has(job)) return
     agent.jobs.add(job)

@@ -1,11 +1,13 @@
-/** One random test of the shared address (docs/internals/simulation.md). */
+/** One randomized test of virtual IP failover. See docs/internals/simulation.md. */
 import { FAULTS, Operator, PLANNED } from './events.ts'
 import type { Host } from './host.ts'
 import { Site } from './site.ts'
 
 export interface AddressRun {
   readonly seed: number
-  /** If true, each move has `--yes`. That takes out the wait for the running move. */
+  /**
+   * If true, every switchover acts as if `--yes` was given, so it doesn't wait for the previous one.
+   */
   readonly forcesMoves: boolean
 }
 
@@ -18,10 +20,10 @@ export interface AddressOutcome {
 const FAULT_COUNT = 12
 const PLANNED_COUNT = 10
 const FAULT_MS_MAX = 15_000
-/** All waits of the election, and of a stop, end within this time. */
+/** Long enough for all the delays of an election or a graceful shutdown to end. */
 const REST_MS = 30_000
 const NAMES = Object.keys(FAULTS) as (keyof typeof FAULTS)[]
-/** These faults can stay while the others are repaired. */
+/** The faults that can be left in place after the other faults have been repaired. */
 const LASTING = [
   'loses power',
   'loses HAProxy',
@@ -31,7 +33,7 @@ const LASTING = [
   'is drained',
 ] as const
 
-/** @param print gets a line for each event */
+/** @param print called with a log line for each event */
 export function runAddress(run: AddressRun, print?: (line: string) => void): AddressOutcome {
   const site = new Site(run.seed, undefined, print)
   const operator = new Operator(site, run.forcesMoves)
@@ -41,7 +43,7 @@ export function runAddress(run: AddressRun, print?: (line: string) => void): Add
   return { balancers: site.hosts.length, moves: site.moves, problems }
 }
 
-/** Lets faults and planned events overlap. Then some balancers get a fault that stays. */
+/** Runs overlapping faults and planned events, and then gives some load balancers a lasting fault. */
 function throughFaults(site: Site, operator: Operator): string[] {
   const { clock, random } = site
   for (let count = 0; count < FAULT_COUNT; count++) {
@@ -62,7 +64,7 @@ function throughFaults(site: Site, operator: Operator): string[] {
   return [...afterRepair, ...withDamage]
 }
 
-/** Lets only planned events overlap. */
+/** Runs overlapping planned events, without any faults. */
 function throughPlannedEvents(site: Site, operator: Operator): string[] {
   site.say('only planned events follow')
   site.brokenConnections = 0
@@ -112,7 +114,7 @@ function begin(site: Site, name: keyof typeof FAULTS, host: Host): () => void {
   }
 }
 
-/** Half of the events hit the active balancer. */
+/** Picks the active load balancer half of the time, and a random one otherwise. */
 function pickHost(site: Site): Host {
   return (site.random.below(2) === 0 ? site.active()[0] : undefined) ?? pick(site, site.hosts)
 }

@@ -1,10 +1,15 @@
-/** Balancers in one LAN, the cluster that they see, and visitors with connections. */
+/**
+ * Simulates load balancers on one LAN, their view of the cluster, and clients with open connections.
+ */
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import type { Election, Report } from '../../../src/balancer/vip/index.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 import { Host, IP, type Lan } from './host.ts'
 
-/** The ways between the balancers that a firewall can close. Gossip goes round it, through other members. */
+/**
+ * The kinds of traffic between load balancers that a firewall can block. Gossip isn't affected, because
+ * it can travel through other members.
+ */
 export type Way = 'vrrp' | 'reports'
 
 interface Connection {
@@ -13,7 +18,7 @@ interface Connection {
   isBroken: boolean
 }
 
-/** The cluster calls a silent member failed after this time. */
+/** The cluster declares an unresponsive member failed after this time. */
 const FAILED_AFTER_MS = 4_000
 const LOOK_EVERY_MS = 10
 const CONNECTION_MS_MAX = 6_000
@@ -22,15 +27,15 @@ export class Site implements Lan {
   readonly clock = new VirtualClock()
   readonly random: Random
   readonly hosts: readonly Host[]
-  /** The ways that are closed between all balancers. */
+  /** The kinds of traffic that are currently blocked between all load balancers. */
   readonly closed = new Set<Way>()
-  /** The share of the reports that get lost. */
+  /** The fraction of status reports that are lost. */
   reportLoss = 0
   brokenConnections = 0
-  /** The number of times that the visitors have gone to another balancer. */
+  /** How many times the clients' traffic has moved to another load balancer. */
   moves = 0
   readonly violations: string[] = []
-  /** The balancer in the visitors' ARP cache. */
+  /** The load balancer that the clients' ARP cache points to. */
   visited: Host | undefined
   readonly #print: ((line: string) => void) | undefined
   #connections: Connection[] = []
@@ -46,17 +51,17 @@ export class Site implements Lan {
     this.#look()
   }
 
-  /** The balancers that have the address on their interface. */
+  /** Returns the load balancers that have the virtual IP on their interface. */
   active(): Host[] {
     return this.hosts.filter(host => host.hasAddress)
   }
 
-  /** Returns the balancers that this host's agent calls active. */
+  /** Returns the load balancers that this host's agent considers active. */
   activeSeenBy({ agent }: Host): readonly string[] | undefined {
     return agent?.election.active.names
   }
 
-  /** Lets a visitor open a connection, if the balancer in its ARP cache can serve. */
+  /** Opens a client connection, if the load balancer in the clients' ARP cache can serve requests. */
   openConnection(lifeMs: number): void {
     const { visited: host, clock } = this
     if (host?.canServe)
@@ -95,7 +100,7 @@ export class Site implements Lan {
       to.after(1, () => to.keepalived?.receive(from.source, priority))
   }
 
-  /** Reports go by TCP, so they keep their order. */
+  /** Real reports are sent over TCP, so the delay is constant to keep them in order. */
   sendReport(from: Host, report: Report): void {
     for (const to of this.hosts) {
       if (to === from || !this.#passes('reports', from, to)) continue
@@ -125,7 +130,11 @@ export class Site implements Lan {
     this.#findBroken()
   }
 
-  /** A balancer that can serve must not transfer the address to a third one while it forwards packets of live connections. */
+  /**
+   * Records a violation if a load balancer transfers the virtual IP to a third one while it is still
+   * forwarding open connections to the previous one. This only applies while all load balancers can
+   * serve requests and no traffic is blocked.
+   */
   onTransfer(from: Host, { to, cause }: NonNullable<Election['transfer']>): void {
     this.say(`${from.name} transfers the address to ${to} (${cause})`)
     const former = this.#connections.find(
@@ -154,7 +163,10 @@ export class Site implements Lan {
     this.clock.after(LOOK_EVERY_MS, () => this.#look())
   }
 
-  /** A connection breaks when its packets miss its balancer. That balancer still counts it until its end. */
+  /**
+   * Marks a connection as broken if its packets no longer reach HAProxy on its load balancer. That load
+   * balancer still counts the connection until the time when it would have ended.
+   */
   #findBroken(): void {
     const { visited } = this
     const before = this.brokenConnections

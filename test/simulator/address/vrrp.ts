@@ -1,4 +1,7 @@
-/** A small model of one instance of keepalived: the state machine of RFC 5798, section 6.4, with unicast peers. */
+/**
+ * A small model of one keepalived instance. It implements the VRRP state machine from RFC 5798, section
+ * 6.4, with unicast peers.
+ */
 import type { Timer } from '../../../src/base/tools/index.ts'
 import type { AddressFacts } from '../../../src/balancer/vip/index.ts'
 
@@ -9,14 +12,14 @@ export interface VrrpHost {
   nowMs(): number
   after(delayMs: number, fn: () => void): Timer
   send(to: string, priority: number): void
-  /** Sends a gratuitous ARP, which brings the visitors to this host. */
+  /** Sends a gratuitous ARP, which directs the clients to this host. */
   announce(): void
   onChange(): void
 }
 
 type State = 'MASTER' | 'BACKUP' | 'FAULT'
 
-/** Muster's setting `vrrp_garp_master_refresh`. */
+/** The value of `garp_master_refresh` in the keepalived configuration that Muster generates. */
 const REFRESH_MS = 5_000
 
 export class Vrrp {
@@ -42,7 +45,7 @@ export class Vrrp {
     return { state: this.#state, sinceMs: this.#sinceMs, isArmed: this.#isArmed }
   }
 
-  /** Reloads the configuration, if it differs. The state stays. */
+  /** Reloads the configuration if it has changed. The VRRP state is preserved. */
   configure(peers: readonly string[], isArmed: boolean): void {
     if (peers.join() === this.#peers.join() && isArmed === this.#isArmed) return
     const hadAddress = this.hasAddress
@@ -53,7 +56,7 @@ export class Vrrp {
     this.#host.onChange()
   }
 
-  /** With priority 0, the instance gives up. A master tells its peers that. */
+  /** Priority 0 takes the instance out of the election. If it is the master, it notifies its peers. */
   setPriority(priority: number): void {
     this.#priority = priority
     if (priority === 0 && this.#state === 'MASTER') this.#send()
@@ -70,7 +73,7 @@ export class Vrrp {
     else this.#announce()
   }
 
-  /** Ends the process without a word to the peers. */
+  /** Kills the process without notifying the peers. */
   kill(): void {
     this.#timer?.cancel()
   }

@@ -8,7 +8,7 @@ import { runJobs } from './run-jobs.ts'
 
 type Run = AddressOutcome & { readonly seed: number }
 
-/** Runs the random tests of the shared address. The exit code is 1 if a run was wrong. */
+/** Runs the randomized tests of virtual IP failover. Sets the exit code to 1 if any run fails. */
 export async function runAddressTests(options: AddressOptions): Promise<void> {
   if (options.hook) return await runHookTests(options)
   const { seed, forceMoves: forcesMoves = false } = options

@@ -4,7 +4,9 @@ import { type HookOutcome, LIMITS, runHook } from '../address/hook-run.ts'
 import { sum } from '../statistics.ts'
 import type { AddressOptions } from './options.ts'
 
-/** Runs the random tests of `failover.hook`, one after the other. The exit code is 1 if a run was wrong. */
+/**
+ * Runs the randomized tests of `failover.hook` in sequence. Sets the exit code to 1 if any run fails.
+ */
 export async function runHookTests(options: AddressOptions): Promise<void> {
   const { seed: only, from = only ?? 1, seeds = only === undefined ? 100 : 1 } = options
   const runs: (HookOutcome & { seed: number })[] = []

@@ -15,7 +15,10 @@ export interface Results {
   address: AddressOutcome
 }
 
-/** Simulates one cluster. @param onStep is called many times meanwhile */
+/**
+ * Simulates one cluster.
+ * @param onStep called repeatedly during a `swarm` or `placement` job
+ */
 export function perform(job: Job, onStep: () => void): Results[Job['kind']] {
   switch (job.kind) {
     case 'swarm':

@@ -1,4 +1,7 @@
-/** `npm run sim`: runs clusters of the real protocol code in virtual time (docs/internals/simulation.md). */
+/**
+ * The entry point of `npm run sim`, which runs clusters of the real protocol code in virtual time. See
+ * docs/internals/simulation.md.
+ */
 import { CommanderError } from 'commander'
 import { EXIT, reportCommandFailure } from '../../../src/cli/output/exit.ts'
 import { runAddressTests } from './address-run.ts'

@@ -5,43 +5,45 @@ import { toInteger } from '../../../src/cli/options/to-integer.ts'
 import { type OutputOptions, parseFormat } from '../../../src/cli/output/output.ts'
 import type { Core, Swarm } from '../index.ts'
 
-/** The options of every kind of run. */
+/** The options that all randomized tests share. */
 interface RunOptions extends OutputOptions {
   /** The number of processes that run at the same time. */
   readonly jobs: number
   /** The number of runs. Each has its own seed. */
   readonly seeds?: number
-  /** The first of consecutive seeds. */
+  /** The seed of the first run. The other runs use the seeds that follow it. */
   readonly from?: number
   /** Runs only this seed. */
   readonly seed?: number
 }
 
-/** Options of the random tests: clusters with joins, crashes, partitions and more, in random order. */
+/**
+ * Options for the gossip tests, in which joins, crashes, partitions and so on occur in random order.
+ */
 export interface SwarmOptions extends RunOptions {
   readonly members: number
   readonly core: Core
 }
 
-/** Options of the random tests of placement. */
+/** Options for the randomized tests of replica placement. */
 export interface PlacementOptions extends RunOptions {
   readonly trustGossip?: boolean
 }
 
-/** Options of the random tests of the shared address. */
+/** Options for the randomized tests of virtual IP failover. */
 export interface AddressOptions extends RunOptions {
   readonly forceMoves?: boolean
   readonly hook?: boolean
 }
 
-/** Options of the study of scaling. */
+/** Options for the comparison of autoscaling rules. */
 export interface TrafficOptions extends OutputOptions {
-  /** The seconds until a new replica serves. */
+  /** How many seconds a new replica needs before it can serve requests. */
   readonly start: number
   readonly seed: number
 }
 
-/** The code of each kind of run. Each function sets `process.exitCode`. */
+/** The function that implements each subcommand. A function sets `process.exitCode` if a run fails. */
 export interface Runs {
   random(options: SwarmOptions): Promise<void>
   placement(options: PlacementOptions): Promise<void>
@@ -50,14 +52,14 @@ export interface Runs {
 }
 
 const MEMBERS = 100
-/** Larger clusters run memberlist alone by default. With Serf, a cluster of 1000 takes too long. */
+/** Larger clusters run only memberlist by default, because 1,000 members take too long with Serf. */
 const SERF_MEMBERS_MAX = 200
-/** A push/pull with all members must fit into the size that a peer accepts. */
+/** A push/pull that lists all members must not exceed the size that a peer accepts. */
 const MEMBERS_MAX = 10_000
 const JOBS_MAX = 256
 const SEED_MAX = 2 ** 32 - 1
 
-/** Returns the command line of the simulator. Its `parseAsync` throws UsageError or CommanderError. */
+/** Builds the simulator's command-line parser. Its `parseAsync` throws UsageError or CommanderError. */
 export function simProgram(runs: Runs): Command {
   const sim = new Command('npm run sim --')
     .description(
@@ -78,7 +80,7 @@ More: docs/internals/simulation.md`,
   return sim
 }
 
-/** Returns the command that runs this cluster again. */
+/** Returns the shell command that repeats this run. */
 export function replayOf({ members, core, seed }: Swarm): string {
   const size = members === MEMBERS ? '' : `--members=${members} `
   const kind = core === usualCore(members) ? '' : `--core=${core} `

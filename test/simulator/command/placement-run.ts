@@ -7,7 +7,7 @@ import { runJobs } from './run-jobs.ts'
 
 type Run = PlacementOutcome & { readonly seed: number }
 
-/** Runs the random tests of placement. The exit code is 1 if a run had a wrong number of replicas. */
+/** Runs the randomized tests of replica placement. Sets the exit code to 1 if any run fails. */
 export async function runPlacementTests(options: PlacementOptions): Promise<void> {
   const { seed, trustGossip: trustsGossip = false } = options
   const runs =

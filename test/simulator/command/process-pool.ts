@@ -4,16 +4,16 @@ import { join } from 'node:path'
 import type { Job, Results } from './jobs.ts'
 
 /**
- * Most objects of a cluster live long. With a larger young generation, V8 copies fewer of them
- * twice, which saves a tenth of the time. A cluster of thousands of members also needs a larger
- * heap than the default.
+ * Most objects in a simulated cluster are long-lived. With a larger young generation, V8 copies fewer
+ * of them twice, which cuts the run time by 10%. A cluster with thousands of members also needs a
+ * larger heap than the default.
  */
 const HEAP_OPTIONS = ['--max-semi-space-size=128', '--max-old-space-size=16384']
 const EXEC_ARGV = ['--import', createRequire(import.meta.url).resolve('tsx'), ...HEAP_OPTIONS]
 
 /**
- * Called when a job has ended, in any order. If its process failed, `result` is undefined, and
- * `why` says why.
+ * Called when a job finishes. Jobs can finish in any order. If the job's process failed, `result` is
+ * undefined and `why` gives the reason.
  */
 export type OnDone<J extends Job> = (
   job: J,
@@ -32,20 +32,20 @@ export class ProcessPool<J extends Job> {
     this.#onDone = onDone
   }
 
-  /** Resolves when all jobs have ended. */
+  /** Resolves when all jobs have finished. */
   async run(processes: number): Promise<void> {
     await Promise.all(
       Array.from({ length: Math.min(processes, this.#jobs.length) }, () => this.#work()),
     )
   }
 
-  /** Ends all processes at once. Unfinished clusters have no result. */
+  /** Kills all worker processes immediately. Unfinished jobs don't produce a result. */
   kill(): void {
     this.#jobs.length = 0
     for (const child of this.#children) child.kill('SIGKILL')
   }
 
-  /** Runs one process for all remaining jobs. Starts another one only if that process failed. */
+  /** Works through the remaining jobs in one process, which is only replaced if it fails. */
   async #work(): Promise<void> {
     while (this.#jobs.length > 0) await this.#workUntilItEnds()
   }

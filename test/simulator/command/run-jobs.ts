@@ -8,9 +8,9 @@ import { type OnDone, ProcessPool } from './process-pool.ts'
 const INTERRUPTED = 130
 
 /**
- * Runs jobs in a pool of processes. After Ctrl-C, it ends the processes and returns the results
- * so far. Sets the exit code: 1 if a process failed, 130 after Ctrl-C.
- * @returns the results in the order of the jobs
+ * Runs jobs in a process pool. On Ctrl-C, it kills the processes and returns the results so far. Sets
+ * the exit code to 1 if a process failed, or to 130 after Ctrl-C.
+ * @returns the results in the same order as the jobs
  */
 export async function runJobs<J extends Job>(
   jobs: readonly J[],
@@ -31,8 +31,8 @@ export async function runJobs<J extends Job>(
     isInterrupted = true
     pool.kill()
   }
-  // With npm, one Ctrl-C arrives twice: from the terminal and from npm. So the second signal
-  // must not end the program.
+  // Under npm, Ctrl-C sends two signals: one from the terminal and one from npm. The handler stays
+  // installed so that the second signal doesn't terminate the program.
   process.on('SIGINT', interrupt).on('SIGTERM', interrupt)
   printMessage(`${formatCount(jobs.length, 'cluster')}, ${Math.min(processes, jobs.length)} at a time`)
   await pool.run(processes)

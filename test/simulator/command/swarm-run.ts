@@ -7,11 +7,11 @@ import { runJobs } from './run-jobs.ts'
 
 interface Run {
   readonly seed: number
-  /** Undefined if the members always agreed again. */
+  /** What went wrong, or undefined if the cluster converged after every step. */
   readonly failure: string | undefined
 }
 
-/** Runs the random tests. The exit code is 1 if the members of a cluster did not agree. */
+/** Runs the randomized gossip tests. Sets the exit code to 1 if any cluster fails to converge. */
 export async function runSwarm(options: SwarmOptions): Promise<void> {
   const { members, core, seed } = options
   const runs = seed === undefined ? await runMany(options) : [runWithSteps({ members, core, seed })]

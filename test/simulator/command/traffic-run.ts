@@ -6,7 +6,9 @@ import { APPLICATIONS } from '../scaling/site.ts'
 import { parseTrace, TRACES } from '../scaling/trace.ts'
 import type { TrafficOptions } from './options.ts'
 
-/** Compares Muster's rule with Kubernetes's, for each trace and each kind of application. */
+/**
+ * Compares Muster's autoscaling with that of Kubernetes, for each trace and each kind of application.
+ */
 export async function runTrafficStudy(options: TrafficOptions): Promise<void> {
   const { start: startSeconds, seed } = options
   const results = Object.entries(TRACES).flatMap(([trace, part]) =>

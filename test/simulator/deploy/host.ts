@@ -1,4 +1,7 @@
-/** One host with the real `Application` and `ReleaseDeploy`. Its disk, services and requests are models. */
+/**
+ * A simulated host that runs the real `Application` and `ReleaseDeploy` classes. Its disk, services and
+ * requests are simulated.
+ */
 import { type Clock, type Random, sleep } from '../../../src/base/tools/index.ts'
 import { PeerUnreachableError, RefusedError } from '../../../src/cluster/api/index.ts'
 import { withBalancerRole } from '../../../src/cluster/tags/tags.ts'
@@ -17,7 +20,10 @@ import { ReleaseDeploy, type ReleaseRequest } from '../../../src/replicas/rollou
 import type { StateNode, StateCluster } from '../state/cluster.ts'
 
 export const APP = 'shop'
-/** The first letter of a release's id says what is wrong with it. `errors`: the POSTs of visitors fail. */
+/**
+ * The first letter of a release's ID encodes what is wrong with the release. With `errors`, users' POST
+ * requests fail.
+ */
 export const FLAWS = { none: 'a', noStart: 'b', errors: 'c', workerCrash: 'd', homePage: 'e' }
 const START_MS = 1_000
 const SLOW_APPLY_MS_MAX = 20_000
@@ -25,16 +31,16 @@ const SLOW_APPLY_MS_MAX = 20_000
 export interface Fleet {
   readonly cluster: StateCluster
   readonly random: Random
-  /** The first host is the balancer. */
+  /** The first host is the load balancer. */
   readonly hosts: Host[]
   readonly jobs: Job[]
   /** The deploys that any host has ever saved as complete. */
   readonly completed: Deploy[]
   readonly problems: Set<string>
-  /** The kinds of faults that the run has had. */
+  /** The kinds of faults that have been injected during this run. */
   readonly struck: Set<string>
   migrationMs: number
-  /** Is called for each request and each write. A fault may follow. */
+  /** Called for each request and each disk write, so that the run can inject a fault at that point. */
   readonly step: (what: string) => void
 }
 
@@ -43,23 +49,26 @@ export interface Job {
   readonly record: DeployRecord
   readonly interrupt: AbortController
   readonly host: Host
-  /** False when the job has ended, or its agent is dead. */
+  /** Returns false once the job has finished or its agent has been killed. */
   readonly lives: () => boolean
 }
 
 export class Host {
   readonly node: StateNode
   readonly name: string
-  /** The faults that last at the moment. `mute` loses all that the host sends, and `deaf` all that it gets. A `slow` host needs long for each release set. */
+  /**
+   * The number of active faults of each kind. `mute` drops everything that the host sends, `deaf` drops
+   * everything that it receives, and `slow` makes it take a long time to apply each release set.
+   */
   readonly faults = { frozen: 0, cut: 0, mute: 0, deaf: 0, lossy: 0, full: 0, slow: 0 }
-  /** The deploys that root has offered here, and that no job has withdrawn. See `keyOf`. */
+  /** The deploys that root has offered on this host and no job has withdrawn, as keys from `keyOf`. */
   readonly offered = new Set<string>()
-  /** The releases that root has ever offered here. */
+  /** Every release that root has ever offered on this host. */
   readonly releases = new Set<string>()
-  /** The release of each service. Services outlive their agent. */
+  /** The release that each service runs. Services keep running when the agent is killed. */
   services: Record<string, { release: string; readyAtMs: number }> = {}
   saved: SavedApplication = { complete: [], offers: [] }
-  /** Stands for the file that a reboot deletes. */
+  /** Stands in for the marker file at `workersMarkerPath`, which a reboot deletes. */
   hasWorkers = false
   migration: { readonly job: Job; readonly epoch: number; endMs: number } | undefined
   agent: { application: Application; inCluster: CompleteReleases; clock: Clock } | undefined
@@ -91,7 +100,7 @@ export class Host {
       hasWorkers,
     }
     this.#apply(releaseSet)
-    // A member that has failed keeps its last tags.
+    // The deploy number that each member last announced. A failed member keeps its last tags.
     const numbers = new Map<Host, number>()
     const alive = () => hosts.filter(({ name }) => members.get(name)?.status === 'alive')
     const application = new Application(APP, this.saved, releaseSet, {
@@ -127,7 +136,10 @@ export class Host {
     clock.after(0, pass)
   }
 
-  /** Starts a job, unless one runs here. Other hosts are not asked, as if the search for their jobs had failed. */
+  /**
+   * Starts a deploy job, unless one is already running on this host. It doesn't check the other hosts,
+   * which simulates a failed search for their jobs.
+   */
   begin(request: ReleaseRequest & { readonly number: number }): { id: string } {
     const { jobs, hosts, step, struck, problems } = this.#fleet
     const { agent } = this
@@ -168,7 +180,9 @@ export class Host {
     return { id: request.id }
   }
 
-  /** Sends a request. It may be lost, or arrive twice, also after its sender has given up. */
+  /**
+   * Sends a request. The request may be lost, arrive twice, or arrive after the sender has given up.
+   */
   #ask(to: Host, clock: Clock, options: AskOptions, answer: () => Promise<unknown>) {
     const { cluster, random } = this.#fleet
     const { timeoutMs = 5_000, signal } = options
@@ -252,7 +266,7 @@ export class Host {
         if (nowMs < (migration?.endMs ?? 0)) throw new RefusedError('a migration still runs')
         if (!this.saved.offers.some(({ number }) => number === job.deploy.number))
           throw new RefusedError('it is not offered here')
-        // A job that is frozen, or has lost a host, cannot keep its lease there.
+        // A job that is frozen or has lost contact with a host can't renew its lease on that host.
         const isWell = ({ lives, record, host }: Job) =>
           lives() && !record.state.error && !host.faults.frozen
         const isRival = ({ migration: other }: Host) =>
@@ -291,7 +305,10 @@ export class Host {
     this.services = Object.fromEntries(services)
   }
 
-  /** Returns the clock of one agent. Its timers wait while the host is frozen, and end with the agent. */
+  /**
+   * Returns a clock for the current agent. Its timers are delayed while the host is frozen, and never
+   * fire once the agent has been killed.
+   */
   #clock(): Clock {
     const { clock } = this.#fleet.cluster
     const { epoch } = this.node
@@ -319,7 +336,7 @@ export function keyOf({ number, release }: DeployId): string {
   return `${number} ${release}`
 }
 
-/** Returns the servers that the balancer has. */
+/** Returns the servers in the load balancer's pool. */
 function serversOf(hosts: readonly Host[], nowMs: number) {
   return hosts.flatMap(({ name: node, services: { web } }) => {
     if (web === undefined || nowMs < web.readyAtMs || web.release[0] === FLAWS.noStart) return []

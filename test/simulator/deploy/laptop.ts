@@ -1,4 +1,7 @@
-/** Plans and runs the real switch of `muster deploy`. SSH and `muster receive` are models. */
+/**
+ * Simulates the user's machine, which plans and runs the release switch with the real code of
+ * `muster deploy`. SSH and `muster receive` are simulated.
+ */
 import { messageOf, sleep } from '../../../src/base/tools/index.ts'
 import { runReleaseSwitch } from '../../../src/deploy/drivers/switch.ts'
 import { type HostCallContext, runOnEachHost, type Output } from '../../../src/deploy/drivers/work.ts'
@@ -22,7 +25,11 @@ export class Laptop {
     this.#fleet = fleet
   }
 
-  /** Deploys a release to some hosts, and plans again if another deploy comes first. @returns the outcome, or the error */
+  /**
+   * Deploys a release to `hosts`. If another deploy overtakes this one, it makes a new plan and
+   * retries.
+   * @returns the outcome or the error message
+   */
   async deploy(id: string, hosts: readonly Host[], isBack = false): Promise<string> {
     const offer = { release: id, user: 'ada', keepsDatabases: isBack }
     const pace = { atOnce: 1 + this.#fleet.random.below(2) }
@@ -50,7 +57,10 @@ export class Laptop {
     }
   }
 
-  /** One host builds, and the others get the files from it. So each needs that host until it has them. */
+  /**
+   * Simulates the build and the copying of files. One host builds the release and the others get the
+   * files from it, so each host depends on the builder until it has the files.
+   */
   async #store(hosts: readonly Host[]): Promise<void> {
     const builder = hosts[this.#fleet.random.below(hosts.length)] as Host
     await this.#call(builder, 'build')

@@ -1,17 +1,20 @@
-/** Runs one deploy with faults at random steps, and checks how it ends (docs/internals/simulation.md). */
+/**
+ * Runs a deploy, injects faults at random steps, and checks the final state of the hosts. See
+ * docs/internals/simulation.md.
+ */
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { StateCluster } from '../state/cluster.ts'
 import { APP, FLAWS, Host, keyOf, type Fleet } from './host.ts'
 import { Laptop } from './laptop.ts'
 
-/** A deploy has about this many steps for each host. A repeated request does not count again. */
+/** The approximate number of steps per host in a deploy. A repeated request only counts once. */
 const STEPS_PER_HOST = 18
 const DURATIONS_MS = [300, 2_000, 10_000, 20_000, 45_000]
-/** In this time, each fault and each lease has ended. */
+/** Long enough for every temporary fault to end and every lease to expire. */
 const SETTLE_MS = 80_000
 const LONG_MIGRATION_MS = 70_000
 
-/** @returns the rules that the run has broken */
+/** @returns a description of each rule that the run violated */
 export function runDeploys(seed: number, log: (line: string) => void = () => undefined) {
   return DeployRun.start(seed, log).then(run => run.run())
 }
@@ -23,9 +26,12 @@ class DeployRun {
   readonly #laptop: Laptop
   #faultSteps: number[] = []
   #releases = 0
-  /** The time of the deploy that gets the faults. */
+  /** The start time of the deploy into which faults are injected. */
   #startMs = 0
-  /** The hosts that a deploy in this run may skip. Deploys without a common host cannot exclude each other. */
+  /**
+   * The hosts that a deploy may skip. One host is never skipped, because two deploys can only exclude
+   * each other if they have a host in common.
+   */
   readonly #skippable: readonly Host[]
 
   private constructor(cluster: StateCluster, random: Fleet['random'], log: (line: string) => void) {
@@ -57,7 +63,7 @@ class DeployRun {
     const { hosts, random, problems, cluster } = this.#fleet
     for (const host of hosts) await host.start()
     for (let count = random.below(3); count > 0; count--) {
-      // A host that is only slow fails no deploy.
+      // A deploy must not fail just because a host is slow.
       for (const { faults } of hosts) faults.slow = Number(random.below(3) === 0)
       await this.#expectDeploy(this.#newRelease(), hosts)
     }
@@ -74,7 +80,7 @@ class DeployRun {
     await cluster.run(SETTLE_MS / 4)
     await this.#waitForJobs()
     this.#faultSteps = []
-    await cluster.run(5_000) // a laptop may be about to start a job
+    await cluster.run(5_000) // a client may be about to start a job
     await this.#waitForJobs()
     await cluster.run(SETTLE_MS)
     this.#fleet.migrationMs = 2_000
@@ -105,7 +111,7 @@ class DeployRun {
       if (isBehind && !isOutdated) problems.add(`${name} is behind, but not outdated`)
       if (own !== undefined && !isOutdated && services['worker'] === undefined)
         problems.add(`${name} runs no worker`)
-      // A forged entry hides the true one until the next deploy.
+      // A forged entry in the shared state hides the real entry until the next deploy.
       if (!isBehind || struck.has('forged entry') || inCluster?.number !== newest) continue
       if (offered.has(keyOf(inCluster))) problems.add(`${name} has the offer, but has not switched`)
       if (services['worker'] !== undefined) problems.add(`${name} is outdated, but runs a worker`)
@@ -116,9 +122,10 @@ class DeployRun {
       if (lives()) problems.add(`the job of ${deploy.release} never ends`)
       if (end !== 'agent-killed' && isComplete !== (end === 'done'))
         problems.add(`the job of ${deploy.release} says "${end}", which is not true`)
-      // If no balancer answers, nobody sees the errors.
+      // If no load balancer responds, the canary check can't see the errors.
       const judged = record.report(0).events.find(event => event.code === 'judged')
-      // A broken page stays if no release is known to do better. The job must not call it good.
+      // A release with a broken home page is accepted if no other release is known to do better, but
+      // the job must not report that the page works.
       const isUnseen =
         (deploy.release[0] === FLAWS.errors && judged?.requests === 0) ||
         (deploy.release[0] === FLAWS.homePage &&
@@ -145,7 +152,10 @@ class DeployRun {
       problems.add(`a deploy without faults does not reach all hosts (${outcome})`)
   }
 
-  /** Starts a deploy. It may have a flaw, skip a host, go back, or have the release of another deploy. */
+  /**
+   * Starts a random deploy. It may have a faulty release, skip a host, be a rollback, or use the same
+   * release as the latest job.
+   */
   #deployAny(laptop: Laptop): void {
     const { hosts, random, jobs } = this.#fleet
     const skipped = random.below(3) === 0 ? this.#pick(this.#skippable) : undefined

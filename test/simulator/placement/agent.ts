@@ -18,17 +18,26 @@ import type { SimulatedMember } from '../simulated-member.ts'
 import type { FleetPart, MachinePart, Service } from './parts.ts'
 import { HealthChecks } from './health-checks.ts'
 
-/** The news of this time make one pass. With 1 ms, a run of 50 hosts takes several times as long. */
+/**
+ * Changes that arrive within this time are handled in a single pass. With 1 ms, a run with 50 hosts
+ * takes several times as long.
+ */
 const WAKE_MS = 20
 const CHECK_MS = 100
 const JOIN_ALONE_MS = 1_000
 const JOIN_MS = 30_000
-/** An agent notices a sleep that is longer than this. */
+/** An agent notices that it was frozen if the freeze lasted longer than this. */
 const SLEEP_MS = 3_000
-/** A drain believes the announcement of a member that does not answer for this long (docs/reference/scaling.md). */
+/**
+ * If a member hasn't responded for this long, a drain relies on the member's last announcement. See
+ * docs/reference/scaling.md.
+ */
 const BELIEVED_AFTER_MS = 10_000
 
-/** Does the scheduler's work: it connects the real `Placement` with real gossip and a machine's replicas. */
+/**
+ * Stands in for the scheduler. It connects the real `Placement` class to the real gossip code and to a
+ * machine's simulated replicas.
+ */
 export class Agent {
   locals: ReadonlyMap<string, LocalReplicas> = new Map()
   readonly #fleet: FleetPart
@@ -38,7 +47,7 @@ export class Agent {
   readonly #peers = new Map<string, Peer>()
   /** The members that have changed since the last pass. */
   readonly #changed = new Set<string>()
-  /** Maps a host to the time of the first ask since its last response. */
+  /** For each host, the time of the first query that it hasn't answered since its last response. */
   readonly #unansweredSinceMs = new Map<string, number>()
   #balancerEntries: Entries | undefined
   #balancer: PlacementInput['balancer']
@@ -80,7 +89,10 @@ export class Agent {
     this.wake()
   }
 
-  /** Returns the serving replicas that a living host has announced, if it has long been silent. Else 0. */
+  /**
+   * Returns the number of serving replicas that `host` announced, if the host is alive but hasn't
+   * responded for `BELIEVED_AFTER_MS`. Otherwise, returns 0.
+   */
   believed(host: string, service: string): number {
     const peer = this.#peers.get(host)
     const sinceMs = this.#unansweredSinceMs.get(host) ?? Infinity
@@ -135,7 +147,7 @@ export class Agent {
     this.#announce()
     this.#machine.save(this.#placement)
     this.#timer?.cancel()
-    // No pass runs without a reason, so a missing `nextAtMs` shows.
+    // There are deliberately no periodic passes, because they would hide a missing `nextAtMs`.
     if (decision.nextAtMs !== undefined)
       this.#timer = clock.at(decision.nextAtMs, () =>
         this.#machine.run(() => this.#isStopped || this.#pass()),

@@ -1,20 +1,20 @@
-/** The things that happen to a fleet. Each event ends by itself, and leaves all machines running. */
+/** The faults and planned events of a run. Each one ends by itself and leaves its machines running. */
 import { shuffle } from '../../../src/base/tools/index.ts'
 import type { Fleet } from './fleet.ts'
 import type { Machine } from './machine.ts'
 
-/** An event is a script. It yields the milliseconds to wait. */
+/** The steps of an event, as a generator that yields how many milliseconds to wait between them. */
 type Script = Generator<number, void>
 
 interface Event {
-  /** A planned event must never leave a replica too few. */
+  /** A planned event must never leave a service with too few replicas. */
   readonly isPlanned: boolean
-  /** The machines that no other event may use meanwhile. */
+  /** The machines that this event reserves, so that no other event uses them at the same time. */
   readonly takes: 'host' | 'balancers' | 'all' | 'none'
   script(fleet: Fleet, machines: readonly Machine[]): Script
 }
 
-/** A shutdown waits this long for the replacements. */
+/** How long a host that is shutting down waits for its replicas to be replaced on other hosts. */
 const HAND_OVER_MS = 60_000
 
 export const EVENTS = {
@@ -67,9 +67,9 @@ export const EVENTS = {
 
 export type EventName = keyof typeof EVENTS
 
-/** Runs events, and keeps them from using the same machine at once. */
+/** Runs events, and prevents two events from reserving the same machine. */
 export class Director {
-  /** The number of events that have not ended. */
+  /** The number of events in progress. */
   running = 0
   readonly #fleet: Fleet
   readonly #taken = new Set<Machine>()
@@ -104,7 +104,7 @@ export class Director {
     if (takes === 'none') return []
     if (takes !== 'host')
       return machines.filter(machine => isFree(machine) && (takes === 'all' || machine.isBalancer))
-    // In a large fleet most hosts have no replica. Their faults would test little.
+    // Prefer hosts with replicas. In a large fleet most hosts have none, so a fault there tests little.
     const free = shuffle(hosts.filter(isFree), random)
     const busy = free.filter(host =>
       config.services.some(({ name }) => host.replicas.serving(name) > 0),
@@ -176,7 +176,10 @@ function* flag(fleet: Fleet, hosts: readonly Machine[], key: 'isDrained' | 'isOu
   setFlag(hosts, key, false)
 }
 
-/** For some seconds, the drained host and the others choose different replicas to stop. */
+/**
+ * Drains a host while its gossip is delayed, just after the desired replica counts have changed. For a
+ * few seconds, that host and the others disagree about which replicas to stop.
+ */
 function* drainUnheard(fleet: Fleet, hosts: readonly Machine[]): Script {
   yield* changeNumbers(fleet)
   yield fleet.between(0, 1_000)
@@ -191,7 +194,7 @@ function* reboot(fleet: Fleet, hosts: readonly Machine[]): Script {
   for (let ms = 0; ms < HAND_OVER_MS && hasReplicas(); ms += 100) yield 100
   for (const host of hosts) fleet.cluster.leave(host.name)
   yield 1_000
-  // Replicas that had no other place are lost. That can only happen among other faults.
+  // Replicas that couldn't move to another host are lost. This can only happen during other faults.
   for (const host of hosts) host.switchOff()
   yield fleet.between(2_000, 30_000)
   setFlag(hosts, 'isDrained', false)

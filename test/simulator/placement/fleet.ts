@@ -9,12 +9,18 @@ import type { VirtualClock } from '../virtual-clock.ts'
 import { Machine } from './machine.ts'
 import type { FleetConfig, FleetPart, MachinePart, Service } from './parts.ts'
 
-/** The machines boot at random times within this time. */
+/** The machines boot at random times within this period. */
 const BOOT_MS = 1_000
-/** A drain cannot know of a crash that has just happened. A silent host is trusted after 10 s. */
+/**
+ * How long a lost replica still counts when a drain is checked, because the draining host can't know
+ * about a very recent crash. It relies on an unresponsive host's announcement after 10 seconds.
+ */
 const UNKNOWN_LOSS_MS = 15_000
 
-/** Hosts and balancers on a simulated cluster. It knows the truth, and checks each drain against it. */
+/**
+ * The hosts and load balancers of a simulated cluster. The fleet knows the actual state of every
+ * replica, and checks each drain against that state.
+ */
 export class Fleet implements FleetPart {
   readonly config: FleetConfig
   readonly cluster: SimulatedCluster
@@ -22,14 +28,14 @@ export class Fleet implements FleetPart {
   readonly random: Random
   readonly machines: readonly Machine[]
   readonly hosts: readonly Machine[]
-  /** The replicas that all balancers want, by pool. */
+  /** The desired replica count of each pool, which is the same on all load balancers. */
   readonly wanted = new Map<string, number>()
   readonly counts = { starts: 0, stops: 0, moves: 0, drains: 0, tagChanges: 0 }
-  /** A sentence for each drain that left too few replicas. */
+  /** A description of each drain or planned event that left too few replicas. */
   readonly violations: string[] = []
   onNews: ((line: string) => void) | undefined
   #losses: { readonly host: string; readonly service: string; readonly atMs: number }[] = []
-  /** Without this cache, each of 50 hosts would read each new tag. */
+  /** Caches parsed tags, so that up to 50 hosts don't each have to parse every new tag. */
   readonly #peers = new Map<string, Peer>()
 
   constructor(config: FleetConfig) {
@@ -56,17 +62,20 @@ export class Fleet implements FleetPart {
     return machine
   }
 
-  /** Returns N. */
+  /** Returns the service's desired replica count, which this simulation calls N. */
   desiredOf({ pool, min }: Service): number {
     return this.wanted.get(pool ?? '') ?? min
   }
 
-  /** Counts the serving replicas. Those of a frozen or cut host count, too. */
+  /** Counts the serving replicas, including those on hosts that are frozen or unreachable. */
   serving(service: string): number {
     return sum(this.hosts.map(host => host.replicas.serving(service)))
   }
 
-  /** True if each service has N serving replicas and no others, and none on a host that should have none. */
+  /**
+   * Returns true if every service has exactly N replicas, all of them are serving, and none is on a
+   * drained or outdated host.
+   */
   isExact(): boolean {
     return this.config.services.every(service => {
       const hosts = this.hosts.filter(host => host.replicas.of(service.name).length > 0)
@@ -104,7 +113,10 @@ export class Fleet implements FleetPart {
     this.#losses.push({ host: name, service, atMs: this.clock.nowMs() })
   }
 
-  /** A drain must leave N replicas. If N has risen and the host cannot know it yet, its own number counts. */
+  /**
+   * Checks that a drain leaves at least N replicas. Because the host may not know yet that N has
+   * increased, the host's own desired count applies if it is lower.
+   */
   noteDrain(machine: MachinePart, name: string): void {
     this.counts.drains++
     this.#losses = this.#losses.filter(({ atMs }) => atMs > this.clock.nowMs() - UNKNOWN_LOSS_MS)
@@ -130,7 +142,7 @@ export class Fleet implements FleetPart {
   }
 }
 
-/** `isDown` computes a hash, which would take most of the time of a run. */
+/** Caches the results of `isDown`, whose hashing would otherwise take up most of the run time. */
 function withCachedVerdicts(peer: Peer): Peer {
   const { balancer } = peer
   if (balancer === undefined) return peer

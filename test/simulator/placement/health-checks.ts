@@ -1,11 +1,13 @@
 import type { Peer } from '../../../src/cluster/tags/local-replicas.ts'
 import type { FleetPart } from './parts.ts'
 
-/** HAProxy's checks take this long to find a server down, and to find it up again. */
+/** How long HAProxy's health checks take to mark a server as down (fall) and as up again (rise). */
 const FALL_MS = 1_100
 const RISE_MS = 500
 
-/** A model of one balancer's health checks. It checks each host as a whole. */
+/**
+ * A model of one load balancer's health checks. It checks whole hosts instead of individual servers.
+ */
 export class HealthChecks {
   readonly #fleet: FleetPart
   readonly #balancer: string
@@ -16,7 +18,7 @@ export class HealthChecks {
     this.#balancer = balancer
   }
 
-  /** Checks all hosts that announce servers, and returns the living ones that are down. */
+  /** Checks every host that announces servers. Returns those that are down, but alive in gossip. */
   run(peers: Iterable<Peer>): string[] {
     const { clock, cluster, config } = this.#fleet
     const pooled = config.services.filter(service => service.pool !== undefined)

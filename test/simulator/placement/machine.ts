@@ -15,9 +15,9 @@ export class Machine implements MachinePart {
   isDrained = false
   isOutdated = false
   readonly #fleet: FleetPart
-  /** Counts the power losses. A timer of an earlier life does nothing. */
+  /** Incremented on every power loss, so that timers that were set before it have no effect. */
   #life = 0
-  /** The timers that wait for the end of a freeze. Undefined if the machine runs. */
+  /** The callbacks that are waiting for a freeze to end, or undefined if the machine isn't frozen. */
   #frozen: (() => void)[] | undefined
 
   constructor(fleet: FleetPart, name: string, roles: { isHost: boolean; isBalancer: boolean }) {
@@ -32,7 +32,7 @@ export class Machine implements MachinePart {
     return this.isOn && this.#frozen === undefined
   }
 
-  /** Switches the machine on, or starts a new agent that adopts the replicas. */
+  /** Switches the machine on. If it is on but has no agent, a new agent adopts its replicas. */
   boot(): void {
     this.isOn = true
     this.agent ??= new Agent(this.#fleet, this)
@@ -62,7 +62,7 @@ export class Machine implements MachinePart {
     })
   }
 
-  /** Runs `action` now, or after the freeze. Does nothing while the machine is off. */
+  /** Runs `action` now, or after the freeze if the machine is frozen. Does nothing if it is off. */
   run(action: () => void): void {
     if (this.#frozen !== undefined) this.#frozen.push(action)
     else if (this.isOn) action()

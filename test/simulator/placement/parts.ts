@@ -1,4 +1,4 @@
-/** The settings of a fleet, and what its parts know of each other. */
+/** The configuration of a fleet, and the interfaces through which its parts use each other. */
 import type { Random } from '../../../src/base/tools/index.ts'
 import type {
   PlacementEffect,
@@ -11,7 +11,7 @@ import type { SerfMember } from '../../../src/gossip/serf/index.ts'
 import type { SimulatedCluster } from '../simulated-cluster.ts'
 import type { VirtualClock } from '../virtual-clock.ts'
 
-/** A service with `scale`, which all hosts have. */
+/** A service with a `scale` setting. It is configured on every host. */
 export interface Service {
   readonly name: string
   readonly pool: string | undefined
@@ -24,20 +24,20 @@ export interface FleetConfig {
   readonly seed: number
   readonly hosts: number
   readonly balancers: number
-  /** True: the first hosts are the balancers. False: balancers have machines of their own. */
+  /** If true, the first hosts double as load balancers. Otherwise, those run on separate machines. */
   readonly hasBalancersOnHosts: boolean
   readonly services: readonly Service[]
-  /** The mean time from the start of a replica until it serves. */
+  /** The mean time that a new replica needs before it can serve requests. */
   readonly startMs: number
   /** The share of packets that are lost. */
   readonly loss: number
-  /** False: new tags travel only by gossip, so news are often late. */
+  /** If false, new tags only spread by gossip, so they often arrive late. */
   readonly sendsDirectly: boolean
-  /** Switches off the asks before a drain: a host takes the last announcement for the response. */
+  /** If true, a host doesn't query the others before a drain, and uses their last announcements. */
   readonly trustsGossip: boolean
 }
 
-/** `Fleet`, as its machines use it. */
+/** The parts of `Fleet` that its machines use. */
 export interface FleetPart {
   readonly config: FleetConfig
   readonly cluster: SimulatedCluster
@@ -53,7 +53,7 @@ export interface FleetPart {
   noteDrain(machine: MachinePart, service: string): void
 }
 
-/** `Machine`, as its agent, its replicas and other machines use it. */
+/** The parts of `Machine` that its agent, its replicas and other machines use. */
 export interface MachinePart {
   readonly name: string
   readonly isHost: boolean

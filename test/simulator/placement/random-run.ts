@@ -1,4 +1,7 @@
-/** One random run: a storm of overlapping events, then planned events one by one. */
+/**
+ * One randomized test of replica placement: a burst of overlapping events (the "storm"), followed by
+ * planned events one at a time. N is the desired replica count of a service.
+ */
 import { HOST_REPLICAS_MAX, type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import { Director, EVENTS, type EventName } from './events.ts'
 import { Fleet } from './fleet.ts'
@@ -14,11 +17,11 @@ export interface PlacementOutcome {
   readonly events: number
   readonly plannedEvents: number
   readonly drains: number
-  /** The time from the end of the storm to exactly N. */
+  /** The time from the end of the storm until every service had exactly N replicas. */
   readonly recoveryMs: number | undefined
-  /** A sentence for each time that a replica was too few, and should not have been. */
+  /** A description of each drain or planned event that left too few replicas. */
   readonly violations: readonly string[]
-  /** Undefined if the run always came back to exactly N, and to rest. */
+  /** What went wrong, or undefined if the fleet always returned to exactly N replicas and settled. */
   readonly failure: string | undefined
 }
 
@@ -26,13 +29,13 @@ const STORM_EVENTS = 20
 const SINGLE_EVENTS = 4
 const EXACT_WITHIN_MS = 180_000
 const REST_WITHIN_MS = 600_000
-/** A fleet is at rest after this time without a start or a stop. */
+/** A fleet is at rest once no replica has been started or stopped for this long. */
 const REST_MS = 15_000
 
 const ALL = Object.keys(EVENTS) as EventName[]
 const PLANNED = ALL.filter(name => EVENTS[name].isPlanned)
 
-/** @param onNews gets a line for each event, start and stop */
+/** @param onNews called with a log line for each event, and for each replica that starts or stops */
 export function runPlacement(run: PlacementRun, onNews?: (line: string) => void): PlacementOutcome {
   const fleet = new Fleet(randomFleet(run))
   const director = new Director(fleet)
@@ -77,7 +80,10 @@ export function runPlacement(run: PlacementRun, onNews?: (line: string) => void)
   }
 }
 
-/** Half of the fleets have at most 4 hosts, and a tenth have more than 25. N always fits on the fleet without one host. */
+/**
+ * Generates a random fleet. Half of the fleets have at most 4 hosts, and a tenth have more than 25.
+ * There is always room for N replicas, even if one host is unavailable.
+ */
 export function randomFleet({ seed, trustsGossip }: PlacementRun): FleetConfig {
   const random = seededRandom(~seed)
   const hosts = Math.floor(2 * 25.5 ** (random.float() ** 2))
@@ -110,7 +116,10 @@ function untilExact(fleet: Fleet): number | undefined {
   return fleet.cluster.runUntil(() => fleet.isExact(), EXACT_WITHIN_MS)
 }
 
-/** Waits until all members agree, and exactly N replicas have run for a while without a change. */
+/**
+ * Waits until all members see each other as alive, and exactly N replicas have been running for
+ * `REST_MS` without a change. Returns false on timeout.
+ */
 function comesToRest(fleet: Fleet): boolean {
   let last = { changes: -1, atMs: 0 }
   const isAtRest = () => {
@@ -139,7 +148,10 @@ function seeEachOther(fleet: Fleet): boolean {
   })
 }
 
-/** Returns a function that notes if a service has fewer replicas than both its N of now, and its N of then. */
+/**
+ * Returns a function that records a violation if a service's serving replicas drop below both the
+ * current N and the N at the time when `floorCheck` was called.
+ */
 function floorCheck(fleet: Fleet): (event: EventName | undefined) => true {
   const before = new Map(fleet.config.services.map(service => [service, fleet.desiredOf(service)]))
   return event => {

@@ -5,7 +5,7 @@ interface Instance {
   readonly service: string
   readonly name: string
   state: Replica['state']
-  /** The crashes in a row. */
+  /** The number of consecutive crashes. */
   crashes: number
 }
 
@@ -13,11 +13,11 @@ const CRASHES_MAX = 3
 const PAUSE_MS_MIN = 100
 const PAUSE_MS_MAX = 30_000
 
-/** A model of one machine's supervisor. It restarts a crashed replica after a pause that doubles. */
+/** A model of one machine's supervisor, which restarts crashed replicas with exponential backoff. */
 export class Replicas {
   readonly #fleet: FleetPart
   readonly #machine: MachinePart
-  /** The services whose starts fail on this machine. */
+  /** The services that fail to start on this machine. */
   readonly #broken = new Set<string>()
   #instances: Instance[] = []
 
@@ -60,7 +60,10 @@ export class Replicas {
     })
   }
 
-  /** Lets the serving replicas of a service crash. @param staysBroken all starts fail until `repair` */
+  /**
+   * Crashes the serving replicas of a service.
+   * @param staysBroken if true, every start fails until `repair` is called
+   */
   crash(service: string, staysBroken: boolean): void {
     if (staysBroken) this.#broken.add(service)
     this.#machine.run(() => {

@@ -3,7 +3,7 @@ import { musterScaler } from './muster.ts'
 import { runSite, type SiteResult, type SiteRun } from './site.ts'
 
 export type Comparison = SiteResult & {
-  /** Undefined for Muster's rule. */
+  /** The Horizontal Pod Autoscaler's settings, or undefined if this is the result for Muster's rule. */
   readonly hpa: HpaSettings | undefined
 }
 
@@ -11,8 +11,9 @@ const TARGET_STEP = 0.88
 const TARGET_MIN = 0.1
 
 /**
- * Gives the same requests to Muster's rule and to the HPA. More replicas always help, so the HPA also runs with
- * Muster's 10 minutes, and then with a target so low that it has at least as many replicas as Muster.
+ * Runs Muster's rule and the Horizontal Pod Autoscaler (HPA) on the same requests. Because more
+ * replicas always help, the HPA runs not only with its defaults, but also with Muster's scale-down
+ * delay of 10 minutes, and then with a target so low that it uses at least as many replicas as Muster.
  */
 export function compareScalers(run: SiteRun): Comparison[] {
   const withHpa = (hpa: HpaSettings) => ({

@@ -1,14 +1,17 @@
 /**
- * Kubernetes's Horizontal Pod Autoscaler on CPU, written from its documentation:
+ * A model of Kubernetes's CPU-based Horizontal Pod Autoscaler (HPA), written from its documentation:
  * kubernetes.io/docs/concepts/workloads/autoscaling/horizontal-pod-autoscale
  */
 import { mean } from '../statistics.ts'
 import { type Application, capacityOf, type LoadSample, type Scaler } from './site.ts'
 
 export interface HpaSettings {
-  /** The wanted use of the CPU request, 0 to 1. */
+  /** The target CPU utilization, as a fraction of the CPU request from 0 to 1. */
   readonly target: number
-  /** The stabilization window: the number does not fall below the highest recommendation in it. */
+  /**
+   * The stabilization window. The HPA doesn't scale down below its highest recommendation within this
+   * window.
+   */
   readonly downSeconds: number
 }
 
@@ -16,10 +19,15 @@ export const HPA_DEFAULTS: HpaSettings = { target: 0.8, downSeconds: 300 }
 
 const PERIOD_SECONDS = 15
 const TOLERANCE = 0.1
-/** A sample of the metrics server is a mean over one period, and is on average half a period old. */
+/**
+ * A sample from the metrics server is the mean over one period, and is half a period old on average.
+ */
 const SAMPLE_AGE_SECONDS = 7
 
-/** The CPU request is exactly what a full replica uses, which is the best case for the HPA. */
+/**
+ * Assumes that the CPU request is exactly what a fully loaded replica uses, which is the best case for
+ * the HPA.
+ */
 export function kubernetesScaler(application: Application, settings: HpaSettings): Scaler {
   const targetCores = (settings.target * capacityOf(application) * application.cpuMs) / 1_000
   let recommendations: number[] = []
@@ -39,7 +47,7 @@ function recommend({ second, replicas }: LoadSample, targetCores: number): numbe
   if (measured.length === 0) return replicas.length
   const ratio = mean(measured.map(replica => replica.cores(to - PERIOD_SECONDS, to))) / targetCores
   const needed = ratio * measured.length
-  // On the way up, pods that were set aside count as idle.
+  // When scaling up, pods that have no measurement yet count as idle.
   const isUnchanged = ratio > 1 ? needed / replicas.length <= 1 + TOLERANCE : ratio >= 1 - TOLERANCE
   return isUnchanged ? replicas.length : Math.ceil(needed)
 }

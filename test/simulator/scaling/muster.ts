@@ -7,9 +7,10 @@ const DOWN_AFTER_MS = 600_000
 const CPU_PERIOD_SECONDS = 5
 
 /**
- * Runs the product's rule on each balancer. The highest number counts. Each message takes a second:
- * the other balancer's counts, the hosts' CPU time, and the number on its way to the hosts.
- * Only an application with worker slots has `concurrency`.
+ * Runs Muster's real `ScalingRule` on each load balancer, and uses the higher of the two replica
+ * counts. Every message is delayed by one second: the other load balancer's request counts, the hosts'
+ * CPU time, and the desired replica count that is sent to the hosts. `concurrency` is only set for an
+ * application with several worker slots.
  */
 export function musterScaler({ slots }: Application, first: number): Scaler {
   const settings = { ...LIMITS, downAfterMs: DOWN_AFTER_MS, concurrency: slots > 1 ? slots : undefined }

@@ -1,17 +1,18 @@
 /**
- * A site in virtual time: single requests, two balancers, and replicas with a queue each.
- * Requests come as a Poisson process. Each balancer does `leastconn` on its own requests.
+ * Simulates a site in virtual time, one request at a time. The site has two load balancers, and each
+ * replica has a queue. Requests arrive as a Poisson process. Each load balancer uses `leastconn`,
+ * counting only the requests that it sent itself.
  */
 import { type Random, seededRandom } from '../../../src/base/tools/index.ts'
 import { sum } from '../statistics.ts'
 import { VirtualClock } from '../virtual-clock.ts'
 import type { Trace } from './trace.ts'
 
-/** Mean times of one request, in ms. All are gamma distributed, with shape 2. */
+/** The mean durations of a request's phases in ms. Each has a gamma distribution with shape 2. */
 export interface Application {
   readonly slots: number
   readonly cpuMs: number
-  /** Waits for the database that keep the slot, and that do not. */
+  /** Time spent waiting for the database. `blockedMs` occupies the slot, whereas `freeMs` doesn't. */
   readonly blockedMs: number
   readonly freeMs: number
 }
@@ -23,7 +24,9 @@ export const APPLICATIONS = {
 
 export const LIMITS = { min: 2, max: 20 } as const
 
-/** One balancer's requests in the last second. `inFlight` is of this moment. */
+/**
+ * One load balancer's request counts for the last second, except that `inFlight` is the current value.
+ */
 export interface Counts {
   arrived: number
   good: number
@@ -35,11 +38,11 @@ export interface Counts {
 export interface LoadSample {
   readonly second: number
   readonly balancers: readonly Readonly<Counts>[]
-  /** The replicas that start or serve. */
+  /** The replicas that are starting or serving. */
   readonly replicas: readonly Pick<Replica, 'readyAtSecond' | 'cores'>[]
 }
 
-/** Is called each second. @returns the wanted number of replicas */
+/** An autoscaler. It is called once per second, and returns the desired number of replicas. */
 export type Scaler = (sample: LoadSample) => number
 
 export interface SiteRun {
@@ -52,19 +55,22 @@ export interface SiteRun {
 export interface SiteResult {
   /** The share of requests that took more than a second, or failed. */
   readonly lateShare: number
-  /** Starting and draining replicas count, too. */
+  /** The mean number of replicas, including those that are starting or draining. */
   readonly meanReplicas: number
-  /** How often the number changed its direction. */
+  /** How many times per hour the autoscaler switched between scaling up and scaling down. */
   readonly turnsPerHour: number
 }
 
 const LATE_MS = 1_000
-/** A request fails if it has waited this long when its turn comes. */
+/** A request fails if it has waited longer than this by the time it reaches the front of the queue. */
 const WAIT_MS_MAX = 10_000
 const WARM_UP_SECONDS = 300
 const IDLE_CORES = 0.02
 
-/** The same seed gives each scaler the same requests. @param scalerFor gets the first number of replicas */
+/**
+ * Simulates a site with one autoscaler. Given the same seed, every autoscaler gets the same requests.
+ * @param scalerFor creates the autoscaler, given the initial number of replicas
+ */
 export function runSite(run: SiteRun, scalerFor: (replicas: number) => Scaler): SiteResult {
   const first = withinLimits(Math.ceil(1.25 * run.trace.loadAt(0)))
   const site = new Site(run, first)
@@ -92,16 +98,16 @@ export function runSite(run: SiteRun, scalerFor: (replicas: number) => Scaler): 
   }
 }
 
-/** The requests that one replica can serve in a second. */
+/** Returns the number of requests per second that one replica can serve. */
 export function capacityOf({ slots, cpuMs, blockedMs }: Application): number {
   return (slots * 1_000) / (cpuMs + blockedMs)
 }
 
 class Replica {
   readonly readyAtSecond: number
-  /** Open requests, by balancer. */
+  /** The number of open requests from each load balancer. */
   readonly open = [0, 0]
-  /** When each slot is free again. */
+  /** The time at which each slot becomes free. */
   readonly freeAtMs: number[]
   readonly cpuMsBySecond = new Map<number, number>()
 
@@ -114,7 +120,7 @@ class Replica {
     return sum(this.open)
   }
 
-  /** The mean use of CPUs from one second up to another. */
+  /** Returns the mean number of CPU cores in use between the seconds `from` and `to`. */
   cores(from: number, to: number): number {
     let cpuMs = 0
     for (let second = from; second < to; second++) cpuMs += this.cpuMsBySecond.get(second) ?? 0
@@ -141,7 +147,7 @@ class Site {
     )
   }
 
-  /** Lets one second pass. */
+  /** Simulates one second of traffic. */
   serve(second: number): LoadSample {
     const rate = this.#run.trace.loadAt(second + 0.5) * capacityOf(this.#run.application)
     const serving = this.#replicas.filter(({ readyAtSecond }) => readyAtSecond <= second)
@@ -157,7 +163,10 @@ class Site {
     return { second: second + 1, balancers, replicas: this.#replicas }
   }
 
-  /** Starting replicas go first, the newest before the others. Then the emptiest drain. */
+  /**
+   * Adds or removes replicas. When scaling down, it first removes replicas that are still starting,
+   * newest first, and then drains the replicas with the fewest open requests.
+   */
   scaleTo(number: number, second: number): void {
     const { application, startSeconds } = this.#run
     const added = Array.from(
@@ -196,7 +205,7 @@ class Site {
     if (!isGood || endMs - nowMs > LATE_MS) this.late++
   }
 
-  /** A queue is first in, first out. So a request's end is known when it comes. */
+  /** Queues a request. The queue is first in, first out, so the end time is known on arrival. */
   #queue({ freeAtMs, cpuMsBySecond }: Replica, nowMs: number) {
     const { application } = this.#run
     const cpuMs = this.#gamma(application.cpuMs)
@@ -220,7 +229,7 @@ class Site {
   }
 }
 
-/** @param chance 0 to 1. It chooses among equals */
+/** @param chance a random number from 0 to 1, which breaks ties */
 function leastUsed(replicas: readonly Replica[], balancer: number, chance: number): Replica {
   const openOf = (replica: Replica) => replica.open[balancer] ?? 0
   const least = replicas.reduce((lowest, replica) => Math.min(lowest, openOf(replica)), Infinity)

@@ -4,16 +4,21 @@ export interface Trace {
   loadAt(second: number): number
 }
 
-/** The part of each file in `traces/` that is used, in seconds. NASA: 7:30 to 9:00, around the launch. */
+/**
+ * The time range that is used from each file in `traces/`, in seconds. The NASA range is 7:30 to 9:00,
+ * around the time of the launch.
+ */
 export const TRACES = {
   nasa95: { from: 27_000, to: 32_400 },
   'azure-code23': { from: 0, to: Infinity },
 } as const
 
-/** The highest row of a trace gets this load. */
+/** A trace is scaled so that the row with the most requests has this load. */
 const LOAD_MAX = 12
 
-/** Reads the text of a file in `traces/`. The load is linear between the middles of the rows. */
+/**
+ * Parses a file from `traces/`. The load is interpolated linearly between the midpoints of the rows.
+ */
 export function parseTrace(text: string, { from, to }: { from: number; to: number }): Trace {
   const rows = [...text.matchAll(/^(\d+),(\d+)/gm)]
     .map(([, second, requests]) => ({ second: Number(second), requests: Number(requests) }))

@@ -1,4 +1,7 @@
-/** Runs the real `SharedState` of many nodes in virtual time. Gossip, requests and disks are models with faults. */
+/**
+ * Runs the real `SharedState` on many nodes in virtual time. Gossip, requests and disks are simulated,
+ * so that faults can be injected.
+ */
 import { setImmediate } from 'node:timers/promises'
 import * as z from 'zod'
 import { type Clock, type Random, Scope, silentLog, sleep } from '../../../src/base/tools/index.ts'
@@ -14,7 +17,7 @@ const NETWORK_MS_MAX = 20
 const DISK_MS_MAX = 50
 const TIMEOUT_MS = 2_000
 
-/** One run of an agent. A crash ends it. */
+/** The state of one agent process, which is lost in a crash. */
 interface Agent {
   readonly state: SharedState
   readonly numbers: Table<number>
@@ -24,15 +27,17 @@ interface Agent {
 
 export class StateNode {
   readonly name: string
-  /** The error of the host's wall clock. */
+  /** How far the host's wall clock is off. */
   clockOffsetMs = 0
-  /** Nodes reach each other only if they are on the same side. */
+  /** The node's side of a network partition. Only nodes on the same side can reach each other. */
   side = 0
   tags: Record<string, string> = {}
   disk: SavedState | undefined
   /** Undefined while the node is down. */
   agent: Agent | undefined
-  /** Counts the starts and crashes, so that timers and writes of an earlier agent have no effect. */
+  /**
+   * Incremented on every start and crash, so that an earlier agent's timers and writes have no effect.
+   */
   epoch = 0
 
   constructor(name: string) {
@@ -48,7 +53,7 @@ export class StateNode {
 export class StateCluster {
   readonly nodes: readonly StateNode[]
   readonly clock = new VirtualClock()
-  /** The share of requests, and of responses, that get lost. */
+  /** The fraction of requests and of responses that are lost. */
   loss = 0
   tagChanges = 0
   requests = 0
@@ -66,7 +71,7 @@ export class StateCluster {
     return cluster
   }
 
-  /** Lets virtual time pass. Promises settle after each timer. */
+  /** Advances virtual time, and lets pending promises settle after each timer. */
   async run(forMs: number): Promise<void> {
     const untilMs = this.clock.nowMs() + forMs
     do await setImmediate()
@@ -110,7 +115,7 @@ export class StateCluster {
     for (const other of this.nodes) this.#tell(node, other)
   }
 
-  /** Cuts the power. A write that has not reached the disk is lost. */
+  /** Simulates a power loss. Any write that hasn't reached the disk is lost. */
   crash(node: StateNode): void {
     node.epoch++
     node.agent = undefined
@@ -126,7 +131,10 @@ export class StateCluster {
     for (const viewer of this.nodes) this.#tell(viewer, subject)
   }
 
-  /** Updates one node's view of another after a delay. A node keeps the last tags of a member that it cannot reach. */
+  /**
+   * Updates `viewer`'s view of `subject` after a delay. If `subject` is unreachable, `viewer` keeps its
+   * last known tags.
+   */
   #tell(viewer: StateNode, subject: StateNode): void {
     if (viewer === subject) return
     const delayMs = reaches(viewer, subject) ? this.#random.below(GOSSIP_MS_MAX) : FAILURE_DETECTION_MS
@@ -168,7 +176,7 @@ export class StateCluster {
       read: () => Promise.resolve(node.disk),
       write: (saved: SavedState) => {
         if (saved.entries.length === 0)
-          node.disk = saved // an agent waits for this write when it starts
+          node.disk = saved // immediate, because a starting agent waits for this write
         else written = written.then(() => write(saved))
         return written
       },

@@ -1,4 +1,6 @@
-/** Writes to the shared state on random nodes, during random faults. Then it checks that all nodes agree. */
+/**
+ * Writes to the shared state on random nodes while injecting faults, then checks that all nodes agree.
+ */
 import { isDeepStrictEqual } from 'node:util'
 import { seededRandom } from '../../../src/base/tools/index.ts'
 import { type StateNode, StateCluster } from './cluster.ts'
@@ -7,15 +9,15 @@ const STEPS = 60
 const STEP_MS_MAX = 1_500
 const CONTESTED_KEYS = 4
 const DAY_MS = 86_400_000
-/** The longest pause between two syncs is 30 s. */
+/** Longer than the maximum pause between two syncs, which is 30 seconds. */
 const HEALING_MS = 45_000
 
-/** @returns a sentence for each thing that is wrong at the end. The same seed gives the same run */
+/** Returns a description of each problem at the end of the run. The same seed gives the same run. */
 export async function runSharedState(seed: number): Promise<string[]> {
   const random = seededRandom(seed)
   const cluster = await StateCluster.start(2 + random.below(11), random)
   const pick = <T>(items: readonly T[]) => items[random.below(items.length)] as T
-  /** Each of these keys is written once, and its writer has confirmed that. */
+  /** The keys that were written only once, and whose write the node has confirmed. */
   const confirmed: string[] = []
   const contestedKey = () => `contested-${random.below(CONTESTED_KEYS)}`
   const acts: readonly ((node: StateNode, step: number) => unknown)[] = [
@@ -34,7 +36,7 @@ export async function runSharedState(seed: number): Promise<string[]> {
     await cluster.run(random.below(STEP_MS_MAX))
   }
 
-  // The clocks stay wrong.
+  // Repair all faults except for the clock offsets.
   cluster.loss = 0
   cluster.split(() => 0)
   for (const node of cluster.nodes) if (node.agent === undefined) await cluster.boot(node)

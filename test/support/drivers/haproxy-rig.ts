@@ -20,19 +20,19 @@ import { settingsOf } from '../balancer-settings.ts'
 import { spawnSupervise } from './spawn-supervise.ts'
 
 /**
- * Functions that end the parts of a test: a balancer with a real HAProxy, and web servers behind
- * it, on loopback.
+ * Cleanup functions for what a test has started on the loopback interface, such as a load balancer with
+ * a real HAProxy, and the web servers behind it.
  */
 export const endings: (() => Promise<unknown>)[] = []
 
-/** Ends all parts that a test has started, in reverse order. */
+/** Stops everything that a test has started, in reverse order. */
 export async function endAll(): Promise<void> {
   for (const ending of endings.splice(0).reverse()) await ending()
 }
 
 /**
- * Parallel test processes use different ports. All are below the range from which the system
- * assigns ports.
+ * Test processes that run in parallel use different ports. All of them are below the kernel's ephemeral
+ * port range.
  */
 let nextPort =
   20_000 + (Number(process.env['VITEST_POOL_ID'] ?? 0) % 4) * 3_000 + (process.pid % 50) * 40
@@ -49,7 +49,9 @@ export interface Rig {
   readonly start: () => Promise<Balancer>
 }
 
-/** Prepares a balancer with a real HAProxy and no agent. `start` starts it, and `endAll` ends it. */
+/**
+ * Prepares a load balancer with a real HAProxy and no agent. `start` starts it, and `endAll` stops it.
+ */
 export async function rig(
   more: Partial<BalancerConfig> = {},
   {

@@ -1,6 +1,7 @@
 /**
- * A program that replaces volumes as a deploy does, and kills itself with SIGKILL after a given step. A step is an
- * operation that changes the disk. It prints each step on a line. Its only argument is a `Job` as JSON.
+ * A program that replaces volumes as a deploy does, and kills itself with SIGKILL after a given step. A
+ * step is an operation that changes the disk, and the program prints one line for each. Its only
+ * argument is a `Job` as JSON.
  */
 import childProcess from 'node:child_process'
 import fs from 'node:fs'
@@ -23,13 +24,16 @@ import { restoreFiles } from '../../../src/replicas/backups/drivers/restore.ts'
 
 export interface Job {
   readonly directory: string
-  /** Has the directories `new` and `written`, the archive `new.tar`, and the state of a host with snapshots. */
+  /**
+   * A directory that contains the directories `new` and `written`, the archive `new.tar`, and the state
+   * of a host with snapshots.
+   */
   readonly fixtures: string
   readonly dockerSocket: string
   readonly volumes: readonly string[]
   readonly source: keyof typeof sources
   readonly isFinal: boolean
-  /** Counts from 1. With 0, the program runs to its end. */
+  /** The step after which the program kills itself, counting from 1. With 0, it runs to completion. */
   readonly killAfter: number
 }
 

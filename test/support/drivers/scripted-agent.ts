@@ -8,9 +8,9 @@ import {
   RawValue,
 } from '../../../src/base/codec/index.ts'
 
-/** Writes the header of a response, or of a pushed record, and the bodies behind it. */
+/** Writes the header of a response or a pushed record, followed by the bodies. */
 export type Say = (error: string, ...bodies: MsgpackValue[]) => void
-/** Answers one RPC command in the place of an agent. */
+/** Answers one RPC command in place of an agent. */
 export type Script = (
   command: string,
   say: Say,
@@ -18,10 +18,13 @@ export type Script = (
   socket: Socket,
 ) => void
 
-/** Commands whose request has a body (serf-rpc 5). */
+/** The commands whose requests have no body (serf-rpc 5). */
 const WITHOUT_BODY = new Set(['members', 'leave', 'list-keys', 'stats'])
 
-/** An agent that shakes hands and otherwise says what a test tells it to: for states that no real agent is in for long. */
+/**
+ * A fake agent that answers the RPC handshake, and otherwise responds as the test's script tells it to.
+ * Use it for states that a real agent only passes through briefly.
+ */
 export class ScriptedAgent implements AsyncDisposable {
   readonly rpc: string
   readonly #server

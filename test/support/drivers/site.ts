@@ -1,4 +1,4 @@
-/** A real HAProxy with the built-in template in front of some servers, and real clients for it. */
+/** A real HAProxy with the built-in template, together with servers and real clients for it. */
 import { execFile, execFileSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import type { RequestListener } from 'node:http'
@@ -13,7 +13,10 @@ import { until } from '../../harness/wait.ts'
 export const SITE_IP = '127.0.21.1'
 type Given = Parameters<typeof settingsOf>[0]
 
-/** Starts a balancer with the frontend `www`, on a port for HTTP and one for HTTPS, and waits for its servers. */
+/**
+ * Starts a load balancer whose frontend `www` has one port for HTTP and one for HTTPS, and waits until
+ * its servers are ready.
+ */
 export async function siteWith(
   servers: readonly WantedServer[],
   given: Given = {},
@@ -32,7 +35,7 @@ export async function siteWith(
     balancer.setServers(wanted)
     const states = () => balancer.status().pools.flatMap(pool => pool.servers.map(({ state }) => state))
     await until(() => states().filter(state => state === 'ready').length === wanted.length)
-    await balancer.whenIdle() // the status shows a decision before HAProxy has it
+    await balancer.whenIdle() // the status changes before HAProxy does
   }
   await setServers(servers)
   const requests = () =>
@@ -51,7 +54,7 @@ export async function serversWith(count: number, onRequest: RequestListener): Pr
   return (await Promise.all(started)).map(({ server }) => server)
 }
 
-/** Runs curl, which speaks HTTP/2 over TLS. @returns its output, also if it fails */
+/** Runs curl, which uses HTTP/2 over TLS. Returns its output, even if it fails. */
 export function curl(...args: readonly string[]): Promise<string> {
   const options = ['--silent', '--insecure', '--noproxy', '*', '--max-time', '120']
   const all = args.flatMap(arg => (arg === '--next' ? [arg, ...options] : [arg]))
@@ -60,7 +63,7 @@ export function curl(...args: readonly string[]): Promise<string> {
   )
 }
 
-/** The options with which curl prints only the status. */
+/** The options that make curl print only the status code. */
 export const STATUS = ['--output', '/dev/null', '--write-out', '%{http_code} '] as const
 
 /** Makes a directory that `endAll` removes. */
@@ -70,7 +73,7 @@ export function temporaryDirectory(): string {
   return directory
 }
 
-/** Makes a file with a key and a certificate. @returns its path */
+/** Creates a file with a private key and a self-signed certificate, and returns its path. */
 export function certificateIn(directory: string): string {
   const key = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', '-']
   const args = ['req', '-x509', ...key, '-days', '1', '-subj', '/CN=site.test']

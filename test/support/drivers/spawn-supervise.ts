@@ -6,10 +6,9 @@ import type { HaproxySpec, HaproxyProcess } from '../../../src/balancer/haproxy/
 const RESTART_MS = 100
 
 /**
- * The smallest supervisor that a balancer can use. HAProxy is a child of this process, and is
- * started again 100 ms after it has ended. This supervisor adopts no running HAProxy and holds
- * no lock.
- * @param accessLog a file for HAProxy's standard output. Without it, HAProxy logs no requests
+ * A minimal supervisor for a load balancer. It runs HAProxy as a child of this process, and restarts it
+ * 100 ms after it exits. It doesn't adopt a running HAProxy, and holds no lock.
+ * @param accessLog A file for HAProxy's standard output. Without it, the request log is discarded.
  */
 export function spawnSupervise(
   log: Log,
@@ -27,7 +26,7 @@ export function spawnSupervise(
     if (typeof stdout === 'number') closeSync(stdout)
     child.stderr?.on('data', (text: Buffer) => {
       log.debug({ text: text.toString() }, 'haproxy said')
-      // HAProxy goes on after an error in Lua, so a test might not notice it.
+      // HAProxy keeps running after a Lua error, so a test might not notice the error otherwise.
       if (text.includes('runtime error')) throw new Error(text.toString())
     })
     child.once('error', error => log.error({ error: error.message }, 'haproxy cannot be started'))

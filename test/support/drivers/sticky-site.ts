@@ -1,4 +1,4 @@
-/** A site with a pool for each way to bind users to a server, and users who remember their server. */
+/** A site with one pool for each kind of sticky session, and users who remember their server. */
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { createServer, type IncomingMessage, request, type Server } from 'node:http'
@@ -24,10 +24,10 @@ const SERVERS = 4
 
 export interface User {
   readonly pool: StickyPool
-  /** The user's own address. It is also in the path and in the header of each request. */
+  /** The user's source IP address. Each request also carries it in the path and the `X-User` header. */
   readonly ip: string
   cookie?: string | undefined
-  /** The port of the server that has answered first. */
+  /** The port of the server that answered the user's first request. */
   server?: string
 }
 
@@ -51,12 +51,12 @@ export class StickySite implements Disposable {
   }
 
   /**
-   * Returns settings for the section `balancer`. Each balancer has the servers in other slots.
-   * @param number of the balancer, from 1 on
+   * Returns settings for the `balancer` section. Each load balancer has the servers in different slots.
+   * @param number The number of the load balancer, starting at 1.
    */
   settings(directory: string, number: number, ip = ''): object {
     const addresses = this.#servers.map(server => server.address() as AddressInfo)
-    // Nothing answers on these ports, but they take the first slots.
+    // Nothing listens on these ports. They only serve to occupy the first slots.
     const dead = Array.from({ length: number - 1 }, (_, i) => `${addresses[0]?.address}:${i + 1}`)
     const targets = [...dead, ...addresses.map(({ address, port }) => `${address}:${port}`)]
     const file = join(directory, `servers-${number}.json`)
@@ -78,7 +78,10 @@ export class StickySite implements Disposable {
     }
   }
 
-  /** Waits until a balancer has all servers in all pools. @returns the slots of the first pool's servers */
+  /**
+   * Waits until all servers are ready in all of a load balancer's pools.
+   * @returns The slots of the first pool's servers.
+   */
   async untilReady(balancer: TierAgent): Promise<string> {
     const readyServers = async () =>
       ((await balancer.status()).balancer?.pools ?? []).flatMap(({ servers }) =>
@@ -97,7 +100,10 @@ export class StickySite implements Disposable {
   }
 }
 
-/** Lets each user send a request on a new connection. @returns the users who have got another server than at first */
+/**
+ * Sends one request for each user, on a new connection.
+ * @returns The users who reached a different server than on their first request.
+ */
 export async function strayed(users: readonly User[], host: string, method = 'GET'): Promise<string[]> {
   const found: string[] = []
   for (const user of users) {

@@ -11,38 +11,48 @@ export interface Rig {
   readonly load: LoadGenerator
   readonly clock: Clock
   readonly replicas: number
-  /** The usual requests per second, without WebSocket messages, which need no worker. */
+  /** The normal number of requests per second. It excludes WebSocket messages, which need no worker. */
   readonly httpRate: number
-  /** The balancer that has the clients. */
+  /** The load balancer that the clients currently connect to. */
   entrance: Machine
 }
 
-/** Something that happens to the tier. */
+/** One step of a scenario, such as a fault or a maintenance task. */
 export interface Act {
   readonly name: string
-  /** The host that goes or comes. Without one, all hosts stay as they are. */
+  /** The host that leaves or returns. If omitted, the act doesn't change the state of any host. */
   readonly host?: Machine
-  /** In a planned act, the servers in traffic must never be too few. */
+  /**
+   * During a planned act, the number of servers in rotation must never fall below the desired number.
+   */
   readonly isPlanned: boolean
-  /** The host after the act. `away`: off, frozen or cut off. `drained`: it must run no replica. */
+  /**
+   * The host's state after the act. `away` means powered off, frozen or disconnected. A `drained` host
+   * must not run any replicas.
+   */
   readonly leaves: 'serving' | 'drained' | 'away'
-  /** The host is away at some time of the act, so its own balancer cannot be watched. */
+  /** True if the host is away for part of the act, so its own load balancer can't be monitored. */
   readonly isInterrupted: boolean
-  /** Causes a fault that HAProxy does not show at once. The watch begins after it. */
+  /** Causes a fault that HAProxy doesn't show immediately. Monitoring begins once this has finished. */
   readonly prepare?: (rig: Rig, signal: AbortSignal) => Promise<unknown>
   readonly perform: (rig: Rig, signal: AbortSignal) => Promise<unknown>
 }
 
 const POLL_MS = 50
-/** Longer than the second after which other hosts call an agent silent. */
+/** Longer than the 1 s after which other hosts consider an agent unresponsive. */
 const AGENT_AWAY_MS = 2000
-/** A surge asks for 1.5 times the pool's capacity. So its last request waits 2.5 s, well within `timeouts.queue`. */
+/**
+ * A surge demands 1.5 times the pool's capacity, so its last request waits for 2.5 s, which is well
+ * within `timeouts.queue`.
+ */
 const SURGE_LOAD = 1.5
 const SURGE_MS = 5000
 const SURGE_WORK_MS_MAX = 200
 const HOSTS_STAY = { isPlanned: true, leaves: 'serving', isInterrupted: false } as const
 
-/** Each disruption is a fault or a piece of maintenance, and then the host's return if it was away. */
+/**
+ * The acts of each disruption: a fault or a maintenance task, then the host's return if it was away.
+ */
 const DISRUPTION_ACTS = {
   'power-loss': host => [powerLoss(host), boot(host)],
   freeze: host => [freeze(host), comeback(host, 'thaws', ({ tier }) => tier.thaw(host))],
@@ -59,7 +69,10 @@ const DISRUPTION_ACTS = {
 
 export type Disruption = keyof typeof DISRUPTION_ACTS
 
-/** Each host is drained, and each balancer loses its agent. The other disruptions go to the hosts in turn. */
+/**
+ * Returns the acts for these disruptions. `drain` applies to every host, and `agent` to every load
+ * balancer. The other disruptions are assigned to the hosts in turn.
+ */
 export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }: ScaleTier): Act[] {
   return disruptions.flatMap((disruption, index) => {
     if (disruption === 'agent') return balancers.flatMap(DISRUPTION_ACTS.agent)
@@ -68,7 +81,7 @@ export function actsOf(disruptions: readonly Disruption[], { hosts, balancers }:
   })
 }
 
-/** One fault and one planned act. No host returns, so there must be three. */
+/** Returns one fault and one planned act. Neither host comes back, so the tier needs three hosts. */
 export function powerLossAndDrain({ hosts: [first, second] }: ScaleTier): Act[] {
   return [powerLoss(first as Machine), drain(second as Machine)]
 }
@@ -77,7 +90,10 @@ function powerLoss(host: Machine): Act {
   return fault(host, 'loses power', rig => duringKill(rig, host, () => rig.tier.cutPower(host)))
 }
 
-/** The kernel of a frozen host accepts requests, until the balancers have its servers down. */
+/**
+ * A frozen host's kernel still accepts connections, so the kill lasts until the load balancers have
+ * taken the host's servers out of rotation.
+ */
 function freeze(host: Machine): Act {
   return fault(host, 'freezes', (rig, signal) =>
     duringKill(rig, host, async () => {
@@ -91,7 +107,10 @@ function freeze(host: Machine): Act {
   )
 }
 
-/** Lasts until the host holds all others for failed. Then it starts replicas, too. */
+/**
+ * Disconnects a host, and waits until it considers all other hosts failed. From then on, the isolated
+ * host starts replicas too.
+ */
 function split(host: Machine): Act {
   return fault(host, 'is cut off', async (rig, signal) => {
     await duringKill(rig, host, () => rig.tier.machines.network.cutLink(host.host))
@@ -131,7 +150,7 @@ function undrain(host: Machine): Act {
   return { ...drain(host), name: `muster drain --undo ${host.name}`, leaves: 'serving', perform }
 }
 
-/** The act itself does nothing more. The watch ends when the hung replica is gone and replaced. */
+/** `prepare` does all the work. Monitoring ends once the hung replica has been stopped and replaced. */
 function hang(host: Machine): Act {
   const prepare: Act['prepare'] = async (rig, signal) => {
     await rig.tier.hangReplica(host)
@@ -141,7 +160,9 @@ function hang(host: Machine): Act {
   return { ...HOSTS_STAY, name, isPlanned: false, prepare, perform: async () => {} }
 }
 
-/** Asks for more pages than the workers can make. Lasts until the balancer's queue is empty again. */
+/**
+ * Sends more requests than the workers can handle, then waits for the load balancer's queue to empty.
+ */
 function overload(): Act {
   const perform: Act['perform'] = async (rig, signal) => {
     const { tier, load, clock, replicas, httpRate, entrance } = rig
@@ -165,7 +186,9 @@ function overload(): Act {
   return { ...HOSTS_STAY, name: 'the pool is overloaded', perform }
 }
 
-/** HAProxy must serve on, so the clients stay, and no request is excused. */
+/**
+ * HAProxy must keep serving without its agent, so the clients stay, and no request is allowed to fail.
+ */
 function killAgent(balancer: Machine): Act {
   const perform: Act['perform'] = async (rig, signal) => {
     const { name, host, agent } = balancer
@@ -187,7 +210,7 @@ function comeback(host: Machine, words: string, perform: Act['perform']): Act {
   return { ...fault(host, words, perform), isPlanned: true, leaves: 'serving' }
 }
 
-/** POSTs and WebSocket messages that are in flight meanwhile may end as unknown. */
+/** Runs `kill`. POSTs and WebSocket messages that are in flight during it may count as unknown. */
 async function duringKill({ load }: Rig, host: Machine, kill: () => Promise<void>): Promise<void> {
   load.recordKillStart(host.name)
   try {

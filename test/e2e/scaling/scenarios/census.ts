@@ -1,4 +1,4 @@
-/** Counts the servers in traffic. It asks HAProxy itself, and no agent. */
+/** Counts the servers in rotation by querying HAProxy directly, without relying on an agent. */
 import { existsSync, readFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
@@ -8,13 +8,16 @@ import type { Machine } from '../../../harness/machine-tier.ts'
 
 const RESPONSE_MS_MAX = 10_000
 
-/** A line of HAProxy's log, and the number of servers that it names. */
+/** A line from HAProxy's log, and the number of active servers that it reports. */
 export interface Change {
   readonly servers: number
   readonly line: string
 }
 
-/** The addresses of the servers that get new requests from a balancer. @throws if HAProxy does not answer */
+/**
+ * Returns the addresses of the servers that a load balancer has in rotation.
+ * @throws If HAProxy doesn't respond.
+ */
 export async function inTrafficOn(balancer: Machine): Promise<string[]> {
   return parseStatistics(await askHaproxy(balancer, 'show stat web 4 -1'))
     .filter(
@@ -25,27 +28,27 @@ export async function inTrafficOn(balancer: Machine): Promise<string[]> {
     .sort()
 }
 
-/** The number of connections that clients have to a balancer. */
+/** Returns the number of client connections that a load balancer has open. */
 export async function clientsOf(balancer: Machine): Promise<number> {
   const [frontend] = mapStatRows(await askHaproxy(balancer, 'show stat http 1 -1'), row => row)
   return Number(frontend?.('scur'))
 }
 
-/** The number of requests that wait in a balancer for a free server. */
+/** Returns the number of requests that are queued on a load balancer, waiting for a free server. */
 export async function queuedOn(balancer: Machine): Promise<number> {
   const backends = mapStatRows(await askHaproxy(balancer, 'show stat -1 2 -1'), row => row)
   return backends.reduce((sum, backend) => sum + Number(backend('qcur')), 0)
 }
 
-/** All that a balancer's HAProxy has logged. */
+/** Returns the entire log of a load balancer's HAProxy. */
 export function logOf({ agent }: Machine): string {
   const path = join(agent.directory, 's/services/haproxy.log')
   return existsSync(path) ? readFileSync(path, 'utf8') : ''
 }
 
 /**
- * Reads HAProxy's log. Whenever a server goes out of traffic, HAProxy writes how many are left.
- * So no moment is missed, however short it is.
+ * Extracts the server counts from HAProxy's log. HAProxy logs how many servers remain whenever one goes
+ * out of rotation, so this catches even a very brief shortage.
  */
 export function changesIn(log: string): Change[] {
   return [...log.matchAll(/Server web\/.*? (\d+) active and \d+ backup servers \w+/g)].map(

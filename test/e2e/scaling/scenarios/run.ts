@@ -1,4 +1,4 @@
-/** Starts hosts that share a number of replicas, and disturbs them under load. */
+/** Starts hosts that share a fixed number of replicas, and disrupts them under load. */
 import { expect } from 'vitest'
 import { systemClock, systemRandom } from '../../../../src/base/tools/index.ts'
 import {
@@ -37,22 +37,29 @@ interface Outcome {
 
 type HostStates = ReadonlyMap<Machine, Act['leaves']>
 
-/** Longer than the 5 s without news after which hosts even out their replicas. */
+/** Longer than the 5 s without changes after which hosts rebalance their replicas. */
 const STEADY_MS = 7000
-/** A host that has failed several times may get its replicas only after 2 minutes. */
+/** A host that has failed several times may have to wait 2 minutes before it gets replicas again. */
 const ACT_MS_MAX = 180_000
-/** All hosts share one machine. While containers start there, a healthy server can miss the default of 500 ms. */
+/**
+ * The timeout is longer than the default of 500 ms because all hosts share one machine, where a healthy
+ * server can respond slowly while containers are starting.
+ */
 const CHECK = { http: '/', timeout: '2s' }
-/** Requests on a frozen host wait for the thaw, and a drain waits for WebSockets. */
+/**
+ * The timeout is long because requests on a frozen host wait until it thaws. WebSockets are short-lived
+ * because a drain waits for them to close.
+ */
 const CLIENTS = { serverHeader: 'x-backend-name', echo: true, timeoutMs: 30_000, socketLifeMs: 2000 }
 const NEVER_ABORTED = new AbortController().signal
 const clock = systemClock
 
 /**
- * Performs the acts, and fails the test unless these promises hold:
- * - After each act, exactly the wanted replicas run, evenly spread, and each load balancer has just these in rotation.
- * - There are never fewer in rotation, except between a fault and its repair.
- * - No request runs twice, and none is lost unless a hung replica has held it.
+ * Performs the acts, and fails the test unless all of the following are true:
+ * - After each act, exactly the desired number of replicas is running, they are spread evenly, and each
+ *   load balancer has only these replicas in rotation.
+ * - There are never fewer replicas in rotation, except between a fault and the recovery from it.
+ * - No request is executed twice, and none is lost unless a hung replica was holding it.
  */
 export async function runScenario(scenario: Scenario): Promise<Outcome> {
   const { replicas, rate = 20, kinds = KINDS, check = CHECK } = scenario
@@ -140,8 +147,8 @@ function perform(rig: Rig, act: Act, promised: Omit<Promised, 'isPlanned'>): Pro
 }
 
 /**
- * Sends the clients to another load balancer, as DNS or keepalived would. Nobody can save the requests
- * in a load balancer that dies, so this comes before the act.
+ * Moves the clients to another load balancer, as DNS or keepalived would. This happens before the act,
+ * because nothing can save the requests that are open on a load balancer when it dies.
  */
 async function moveClients(rig: Rig, states: HostStates): Promise<void> {
   const { tier, load, entrance: from } = rig

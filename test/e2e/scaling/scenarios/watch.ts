@@ -1,43 +1,45 @@
-/** Watches the number of replicas during an act, until it is right and stays so. */
+/** Monitors the number of replicas during an act, until it is correct and stable. */
 import { type Clock, messageOf, sleep } from '../../../../src/base/tools/index.ts'
 import type { Machine } from '../../../harness/machine-tier.ts'
 import type { ScaleTier } from '../../../harness/scale-tier.ts'
 import { type Change, changesIn, inTrafficOn, logOf } from './census.ts'
 
-/** The promise that must hold during an act, and after it. */
+/** The conditions that must be met during and after an act. */
 export interface Promised {
   readonly number: number
   /** The hosts that must share the replicas evenly. */
   readonly serving: readonly Machine[]
-  /** The hosts that must run none. */
+  /** The hosts that must not run any replicas. */
   readonly drained: readonly Machine[]
-  /** The balancers that must have exactly these replicas in traffic in the end. */
+  /** The load balancers that must end up with exactly these replicas in rotation. */
   readonly balancers: readonly Machine[]
-  /** The balancers that work during the whole act. */
+  /** The load balancers that stay up during the whole act. */
   readonly witnesses: readonly Machine[]
-  /** False: the servers may be too few at first. Once the number is reached, they may not. */
+  /** If false, there may be too few servers at first, but not after `number` has been reached once. */
   readonly isPlanned: boolean
-  /** All must be right for this long, with the same servers. */
+  /** How long all conditions must be met, without any change to the servers. */
   readonly steadyMs: number
 }
 
-/** The result of watching. Times count from the start of the act. */
+/** The result of monitoring an act. Times are measured from the start of the act. */
 export interface Watched {
-  /** The time until enough servers of serving hosts were in traffic on all witnesses. */
+  /** The time until all `witnesses` had enough servers from the `serving` hosts in rotation. */
   readonly enoughMs: number | undefined
-  /** What was still wrong at the deadline. Undefined if all became right, and stayed so. */
+  /**
+   * What was still wrong at the deadline. Undefined if all conditions were met, and stayed that way.
+   */
   readonly problem: string | undefined
-  /** A moment with too few servers that breaks the promise. */
+  /** Describes a moment at which fewer servers were in rotation than allowed, if there was one. */
   readonly shortage: string | undefined
-  /** The replicas in the end, by host. Hosts that are off, frozen or cut off are left out. */
+  /** The final number of replicas on each host, except hosts that are off, frozen or disconnected. */
   readonly replicas: Readonly<Record<string, number>>
 }
 
 const POLL_MS = 100
 
 /**
- * @param isDone false while the act is being performed. It throws if the act has failed
- * @param signal ends the watch. The result then says what was wrong last
+ * @param isDone Returns false while the act is in progress, and throws if the act failed.
+ * @param signal Stops the monitoring. The result then reports the most recent problem.
  */
 export async function watch(
   { tier, clock }: { readonly tier: ScaleTier; readonly clock: Clock },
@@ -83,7 +85,9 @@ export async function watch(
   }
 }
 
-/** The addresses in traffic, by balancer. Undefined: HAProxy does not answer. */
+/**
+ * The addresses that each load balancer has in rotation, or undefined if its HAProxy didn't respond.
+ */
 type Traffic = ReadonlyMap<Machine, readonly string[] | undefined>
 
 async function trafficOn(balancers: readonly Machine[]): Promise<Traffic> {
@@ -91,7 +95,7 @@ async function trafficOn(balancers: readonly Machine[]): Promise<Traffic> {
   return new Map(balancers.map((balancer, index) => [balancer, all[index]]))
 }
 
-/** The lowest number in traffic from now on: by asking, and by HAProxy's log. */
+/** Tracks the lowest number of servers in rotation from now on, using both polls and HAProxy's log. */
 class Counts {
   #lowestAsked: Change | undefined
   readonly #logLengths: ReadonlyMap<Machine, number>
@@ -126,7 +130,7 @@ function hasEnough(
   { number, serving, witnesses }: Promised,
   traffic: Traffic,
 ): boolean {
-  // A hung replica is in traffic at first, but `replicasOn` does not count it.
+  // A hung replica stays in rotation at first, but `replicasOn` doesn't count it.
   const countOn = (balancer: Machine) =>
     sumOf(
       serving.map(host =>
@@ -136,7 +140,7 @@ function hasEnough(
   return witnesses.every(balancer => countOn(balancer) >= number)
 }
 
-/** Says what is not as it must be in the end. Undefined: all is right. */
+/** Describes how the current state differs from the expected final state, or returns undefined. */
 function problemOf(tier: ScaleTier, promised: Promised, traffic: Traffic): string | undefined {
   const { number, serving, drained } = promised
   const counts = serving.map(host => tier.replicasOn(host))
