@@ -357,9 +357,9 @@ async function reboots(): Promise<void> {
     response.end()
   }
   const provider = createServer((request, response) => void answer(request, response))
-  provider.listen(8080, '10.0.0.100')
+  provider.listen(8099, '10.0.0.100') // SeaweedFS from an earlier story uses port 8080
   const post = (path: string) =>
-    `python3 -c 'import sys, urllib.request as r; r.urlopen("http://10.0.0.100:8080/${path}", sys.stdin.buffer.read())'`
+    `python3 -c 'import sys, urllib.request as r; r.urlopen("http://10.0.0.100:8099/${path}", sys.stdin.buffer.read())'`
   const hook = `[ $MUSTER_ACTION != activate ] || echo $MUSTER_PUBLIC_IPV4 | ${post('dns')}`
   await shop.edit(
     {},
