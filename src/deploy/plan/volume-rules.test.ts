@@ -180,6 +180,7 @@ test('no sequence of edits, reverts and rollbacks loses a row unless the operato
 
 test('none of 2,000 random sequences of edits, reverts and rollbacks loses a row without consent', {
   tags: 'slow',
+  timeout: 3_600_000, // needs about 10 minutes of CPU time
 }, async () => {
   expect(await search(2_000)).toEqual(
     expect.arrayContaining([
