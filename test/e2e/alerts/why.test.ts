@@ -57,7 +57,11 @@ const why = (agent: TierAgent, ...what: string[]) => muster(agent, 'why', ...wha
  */
 async function says(agent: TierAgent, what: string | undefined, sentence: RegExp): Promise<number> {
   const subject = what === undefined ? {} : { what }
-  const asked = () => apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
+  const asked = async () => {
+    const report = await apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
+    // On a busy test machine, the agent rightly reports that its host is short of CPU time.
+    return { ...report, alerts: report.alerts.filter(({ code }) => code !== 'overloaded') }
+  }
   const fits = (report: WhyReport) =>
     sentence.test(
       buildWhyLines(report)
