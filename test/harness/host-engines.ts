@@ -94,8 +94,8 @@ export class HostEngines implements Disposable {
     const directory = this.#directoryOf(host)
     const isNew = !existsSync(directory)
     mkdirSync(directory, { recursive: true })
+    // On a real host, these are in /run, so they don't survive a reboot.
     for (const name of ['exec-root', 'pidfile', 'socket'])
-      // On a real host, these are in /run, so they don't survive a reboot.
       rmSync(join(directory, name), { recursive: true, force: true })
     const cgroup = `${basename(this.#tier.directory)}-${host}`
     this.#cgroups.add(cgroup)

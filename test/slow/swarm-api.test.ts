@@ -227,7 +227,9 @@ describe("with Docker's API on a port without TLS", () => {
     )
 
     await swarm.createService('each', '--mode=global', '--constraint=node.labels.gpu==yes')
-    await expect(registryOf('each').workload.observe(signal)).rejects.toThrow(/service each is a global service/)
+    await expect(registryOf('each').workload.observe(signal)).rejects.toThrow(
+      /service each is a global service/,
+    )
   })
 
   test('the task of a node that is down stays listed as lost until another task replaces it', async () => {
