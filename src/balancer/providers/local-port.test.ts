@@ -113,12 +113,12 @@ test.for(['up', 'down'])(
     ip link set e1 ${state} && ip addr add 10.9.0.1/24 dev e0 && ip addr add 10.9.0.2/24 dev e0 && exec "$@"`
     const script = `
     import { connect, createServer } from 'node:net'
-    import { findLocalPortProblem } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
+    import { findUntrustedPeerReason } from '${new URL('../../base/outbound/drivers/local-port.ts', import.meta.url).href}'
     process.seteuid(${OTHER_UID})
     createServer().listen(8500, '10.9.0.2', () => {
       process.seteuid(0)
       const socket = connect(8500, '10.9.0.2', async () => {
-        console.log(await findLocalPortProblem(socket, { users: [] }))
+        console.log(await findUntrustedPeerReason(socket, { users: [] }))
         process.exit()
       })
     })`
