@@ -1,4 +1,4 @@
-/** What a benchmark gets from the runner: a directory, and ways to report progress and results. */
+/** The runner's interface for a benchmark: a directory, and ways to report progress and results. */
 export interface Bench {
   /** An existing directory that only this benchmark uses. It is removed after the run. */
   readonly directory: string

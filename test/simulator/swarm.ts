@@ -11,7 +11,7 @@ export interface Step {
 /** The result of one run: its steps, and how long the cluster took to converge after each step. */
 export interface Outcome {
   readonly steps: readonly Step[]
-  /** What went wrong, or undefined if the cluster converged in time after every step. */
+  /** The failure, or undefined if the cluster converged in time after every step. */
   readonly failure?: string
 }
 

@@ -1,4 +1,4 @@
-/** What a soak test records. Times are in milliseconds on the test's own clock, which never jumps. */
+/** The record of a soak test. Times are in milliseconds on the test's clock, which never jumps. */
 
 export interface Span {
   readonly startMs: number
@@ -88,7 +88,7 @@ export interface HostState {
   /** The output of `muster doctor`, if it failed. */
   readonly doctor: string | undefined
   /**
-   * What the judge checks for leftovers: the processes in Muster's unit other than the replicas,
+   * The judge checks these for leftovers: the processes in Muster's unit other than the replicas,
    * running containers, nftables tables and temporary files.
    */
   readonly inventory: readonly string[]

@@ -7,7 +7,7 @@ import { runJobs } from './run-jobs.ts'
 
 interface Run {
   readonly seed: number
-  /** What went wrong, or undefined if the cluster converged after every step. */
+  /** A description of the failure, or undefined if the cluster converged after every step. */
   readonly failure: string | undefined
 }
 

@@ -21,7 +21,7 @@ export interface PlacementOutcome {
   readonly recoveryMs: number | undefined
   /** A description of each drain or planned event that left too few replicas. */
   readonly violations: readonly string[]
-  /** What went wrong, or undefined if the fleet always returned to exactly N replicas and settled. */
+  /** The failure, or undefined if the fleet always returned to exactly N replicas and settled. */
   readonly failure: string | undefined
 }
 

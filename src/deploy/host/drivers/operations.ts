@@ -688,7 +688,8 @@ async function runFailoverHookCheck(
   node: string,
   { signal, onLine }: OperationContext,
 ): Promise<void> {
-  const [inputs, before] = [release, running].map(each => buildFailoverHookInputs(each, node))
+  const inputs = buildFailoverHookInputs(release, node)
+  const before = buildFailoverHookInputs(running, node)
   if (isDeepStrictEqual(inputs, before)) return
   const { callHook } = await import('../../../balancer/vip/index.ts')
   for (const input of inputs ?? []) {

@@ -26,7 +26,7 @@ export interface Watched {
   /** The time until all `witnesses` had enough servers from the `serving` hosts in rotation. */
   readonly enoughMs: number | undefined
   /**
-   * What was still wrong at the deadline. Undefined if all conditions were met, and stayed that way.
+   * The problem that remained at the deadline. Undefined if all conditions were met, and stayed that way.
    */
   readonly problem: string | undefined
   /** Describes a moment at which fewer servers were in rotation than allowed, if there was one. */
