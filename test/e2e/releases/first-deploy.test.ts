@@ -77,7 +77,7 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
     ['Should Muster keep them?', `${DOWN}${DOWN}\r`],
   ])
   expect(first).toMatch(/written these files.*\r\n.*api\/notes\.db.*\r\n.*api\/generated/)
-  expect(first, 'the address continues a line of progress').toMatch(/(\n|\[K)http:\/\/\S+\r\n/)
+  expect(first, 'the URL must start on a new line (P35)').toMatch(/(\n|\[K)http:\/\/\S+\r\n/)
   expect(readFileSync(path, 'utf8')).toContain('COLOR: blue')
 
   // Until the files are in a volume, no command may report that everything is fine (P27).
@@ -186,6 +186,19 @@ test.each([
   expect(await fleet.muster('shop', ['deploy', ...place])).toMatchObject({
     status: 1,
     output: expect.stringContaining('README.md#if-the-first-deploy-fails'),
+  })
+})
+
+test('a build that lacks a header names the Debian package, even if much output follows (P35)', async () => {
+  await using fleet = await DeployTier.open([1])
+  const build = 'echo "a.c:1:10: fatal error: pyconfig.h: No such file or directory"; seq 200; exit 1'
+  const services = { web: { build, command: 'sleep 1000' } }
+  const file = JSON.stringify({ name: 'shop', hosts: [fleet.destination(1)], services })
+  cpSync(folderWith({ 'muster.yaml': file }), fleet.folderOf('shop'), { recursive: true })
+  fleet.commit('shop', 'v1')
+  expect(await fleet.muster('shop', ['deploy'])).toMatchObject({
+    status: 1,
+    output: expect.stringContaining('Add python3-dev to "packages"'),
   })
 })
 
