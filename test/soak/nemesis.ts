@@ -149,17 +149,19 @@ export class Nemesis {
    */
   async #insist(command: () => Promise<number>): Promise<void> {
     if ((await command()) === 0) return
-    this.#spared = Promise.all(this.#disturbing)
+    const retry = Promise.all(this.#disturbing)
       .then(() => pause(DETECTION_MS + 1_000))
       .then(command)
-    await this.#spared
+    this.#spared = Promise.all([this.#spared, retry])
+    await retry
   }
 
   /**
    * Injects a fault that can make a command fail, after waiting for any protected command to finish.
    */
   async #disturb(fault: () => Promise<void>): Promise<void> {
-    await this.#spared
+    // Another command may become protected during the wait.
+    for (let awaited; awaited !== this.#spared; ) await (awaited = this.#spared)
     const ended = fault()
     this.#disturbing.add(ended)
     await ended
