@@ -38,11 +38,11 @@ export async function actsTable(bench: Bench): Promise<void> {
   const ours = await timesOf('muster', 0, bench)
   const theirs = await timesOf('hand-made', 100, bench)
   const rows: [string, keyof Times][] = [
-    ['join to traffic, from agent start', 'join'],
-    ['join to traffic, from first push/pull', 'joinFromPushPull'],
-    ['leave to out', 'leave'],
-    ['leave to out, supervised', 'leaveSupervised'],
-    ['supervised crash to out', 'crash'],
+    ['agent start to first request', 'join'],
+    ['first push/pull to first request', 'joinFromPushPull'],
+    ['leave until out of rotation', 'leave'],
+    ['the same for a supervised process', 'leaveSupervised'],
+    ['crash until out of rotation', 'crash'],
   ]
   console.log(head('milliseconds, medians', 'hand-made'))
   for (const [name, key] of rows)
@@ -75,7 +75,7 @@ async function joinAndLeave(chain: Chain, host: number, times: Times): Promise<v
   const agent = chain.agent(host, `${chain.ip(RELAY_HOST)}:7946`)
   const joinMs = await untilIn(chain, ip, startedAtMs)
   if (relay.firstAtMs === undefined)
-    throw new Error(`${chain.make}: ${ip} is in traffic without having joined`)
+    throw new Error(`${chain.make}: ${ip} is in rotation although it has not joined`)
   times.join.push(joinMs)
   times.joinFromPushPull.push(startedAtMs + joinMs - relay.firstAtMs)
   await pause(500)

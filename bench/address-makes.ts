@@ -58,7 +58,7 @@ export class MusterMake implements Make {
       const { addresses } = await apiRequest(agent.socket, 'GET /v1/addresses')
       const own = addresses[0]?.balancers.find(balancer => balancer.name === name)
       return own?.role === 'standby' && own.health === 'ready'
-    }, `${name} is a backup`)
+    }, `${name} is a standby`)
   }
 
   async untilSteady(): Promise<number> {

@@ -30,9 +30,9 @@ const GROWTH_ROUNDS = 4
 /** Deploys can overlap, because each one spends most of its time waiting for its worker. */
 const DEPLOYS_AT_ONCE = 5
 
-const CRASH = 'until a crashed replica is out; ms'
+const CRASH = 'crash until out of rotation; ms'
 /** The rows that `--check` guards. */
-const GUARDED = [CRASH, "the balancer's agent at rest; % of a core"]
+const GUARDED = [CRASH, "the balancer's agent when idle; % of a core"]
 
 /** Maps the title of a row to its values. */
 type Figures = Map<string, number[]>
@@ -46,10 +46,10 @@ export async function applicationsTable(bench: Bench): Promise<void> {
     await severalAtOnce(NAMES.slice(names.length, size), name => add(fleet, name))
     names = NAMES.slice(0, size)
     const figures: Figures = new Map([
-      ['a deploy of one; s', await repeat(ROUNDS.deploys, () => deploy(fleet, 'app0'))],
+      ['deploy of one application; s', await repeat(ROUNDS.deploys, () => deploy(fleet, 'app0'))],
       [CRASH, await repeat(ROUNDS.crashes, round => crash(fleet, names[round % size] as string))],
       ...(await atRest(fleet)),
-      ['from a boot until all serve; s', [await boot(fleet, names)]],
+      ['boot until all respond; s', [await boot(fleet, names)]],
     ])
     first ??= figures
     console.log(head(`${size} applications on two hosts`, 'with one'))
@@ -137,7 +137,8 @@ async function crash(fleet: DeployTier, name: string): Promise<number> {
     what: pool,
   })
   const [receipt] = 'records' in history ? history.records : []
-  if (receipt === undefined) throw new Error(`the balancer has not taken the replica of ${name} out`)
+  if (receipt === undefined)
+    throw new Error(`the balancer has not taken the replica of ${name} out of rotation`)
   return Date.parse(receipt.at) - startMs
 }
 
@@ -151,7 +152,7 @@ async function atRest(fleet: DeployTier): Promise<Figures> {
       const agent = index === 0 ? "the balancer's agent" : 'the other agent'
       return [
         [`${agent}; MiB`, [statusMib(pid, 'VmRSS')]],
-        [`${agent} at rest; % of a core`, [(100 * (cpuMs(pid) - (before[index] ?? 0))) / MEASURE_MS]],
+        [`${agent} when idle; % of a core`, [(100 * (cpuMs(pid) - (before[index] ?? 0))) / MEASURE_MS]],
       ]
     }),
   )

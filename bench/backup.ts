@@ -90,7 +90,7 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
     return whileVisited(fleet, pids, work)
   }
   await measure('filling', () => byHand(FILL))
-  const rest = await measure('at rest', () => pause(10_000))
+  const rest = await measure('idle', () => pause(10_000))
   // The two hosts share this machine's cores, so hold back the backup host's pull until the backup is
   // done.
   const lock = await waitForLock(`${folderOn(1)}/backups/lock`, Infinity, systemClock)
@@ -103,13 +103,13 @@ async function measureLarge(fleet: DeployTier, engines: HostEngines, bench: Benc
   await type(fleet, 'shop', 'deploy', '--remove')
   console.log(head('backups', 'by hand'))
   console.log(row('a backup; s', [backup.seconds], [theirBackup.seconds], 1))
-  console.log(row('its pull by the other host; s', [pull.seconds], [], 1))
+  console.log(row('copy to the backup host; s', [pull.seconds], [], 1))
   console.log(row('a restore; s', [restore.seconds], [theirRestore.seconds], 1))
-  console.log(head('during the backup', 'at rest'))
+  console.log(head('during the backup', 'idle'))
   console.log(row("the site's 99th percentile; ms", [backup.p99Ms], [rest.p99Ms], 1))
   console.log(row('the same by hand; ms', [theirBackup.p99Ms], [rest.p99Ms], 1))
   console.log(
-    row('both agents, also in the pull; MiB', [Math.max(backup.mib, pull.mib)], [rest.mib], 1),
+    row('both agents, including the copy; MiB', [Math.max(backup.mib, pull.mib)], [rest.mib], 1),
   )
 }
 
@@ -139,7 +139,7 @@ async function measureUnchanged(fleet: DeployTier, bench: Bench): Promise<void> 
   await round()
   console.log(head('fifty unchanged applications', ''))
   console.log(
-    row('one round in 15 minutes; % of a core', [(100 * (cpuMs() - beforeMs)) / INTERVAL_MS], [], 2),
+    row('backups every 15 min; % of a core', [(100 * (cpuMs() - beforeMs)) / INTERVAL_MS], [], 2),
   )
 }
 

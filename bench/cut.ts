@@ -32,7 +32,7 @@ interface Outcome {
 }
 
 export async function cutTable(bench: Bench): Promise<void> {
-  bench.note(`${RIGS} times ${2 * HOSTS} hosts with cables`)
+  bench.note(`${RIGS} times ${2 * HOSTS} hosts on separate network links`)
   await using scope = new Scope()
   const rigs = await Promise.all(Array.from({ length: RIGS }, (_, n) => rigOf(n, bench, scope)))
   // In the hand-made setup, servers that join in two batches cause two reloads.
@@ -46,17 +46,17 @@ export async function cutTable(bench: Bench): Promise<void> {
   const out = ours.map(times => times.out)
   const failed = ours.map(times => times.failed)
   const serfs = theirs.map(times => times.failed)
-  console.log(head(`host cut to …, ms (n=${RIGS})`, 'hand-made'))
+  console.log(head(`time after a host is unplugged, ms (n=${RIGS})`, 'hand-made'))
   console.log(
     row(
-      'out of the traffic',
+      'out of rotation',
       out,
       theirs.map(times => times.out),
     ),
   )
   console.log(head('… beside Serf', 'serf'))
-  console.log(row("out of the traffic, beside Serf's detection", out, serfs))
-  console.log(row("failed in the balancer's cluster", failed, serfs))
+  console.log(row("out of rotation, vs. Serf's detection", out, serfs))
+  console.log(row('marked as failed on the load balancer', failed, serfs))
 }
 
 interface Rig {
@@ -90,7 +90,7 @@ async function rigOf(n: number, bench: Bench, scope: Scope): Promise<Rig> {
       servers.map(host => chain.ip(host)),
     )
     if ((await chain.failed()) > 0)
-      throw new Error(`${chain.make}: a member has failed before its cable was cut`)
+      throw new Error(`${chain.make}: a member failed before it was unplugged`)
   }
   return { hosts, muster, handMade }
 }
@@ -106,7 +106,7 @@ async function cut(hosts: Machines, chain: Chain, host: number): Promise<Outcome
     const passedMs = performance.now() - startedAtMs
     if (Number.isNaN(times.out) && up !== undefined && !up.has(hosts.ip(host))) times.out = passedMs
     if (Number.isNaN(times.failed) && failed > 0) times.failed = passedMs
-    if (passedMs > TIMEOUT_MS) throw new Error(`${chain.make}: a host without cables stayed in`)
+    if (passedMs > TIMEOUT_MS) throw new Error(`${chain.make}: an unplugged host stayed in rotation`)
     await pause(POLL_MS)
   }
   return times

@@ -22,7 +22,7 @@ interface Round {
 
 export async function healTable(bench: Bench): Promise<void> {
   const processes = await musterRounds(bench, 'processes')
-  console.log(head(`power loss to N in traffic, ms (n=${ROUNDS})`, 'aim'))
+  console.log(head(`power loss to N in rotation, ms (n=${ROUNDS})`, 'aim'))
   printBesideAim('processes', processes)
   const obstacle = dockerObstacle()
   if (obstacle !== undefined) return console.log(`Containers and Swarm are left out: ${obstacle}.`)
@@ -31,13 +31,13 @@ export async function healTable(bench: Bench): Promise<void> {
   const swarm = await swarmRounds(bench)
   console.log(head('… beside Docker Swarm', 'swarm'))
   console.log(row('containers', healed(containers), healed(swarm)))
-  console.log(row("… the application's own start", starts(containers), starts(swarm)))
+  console.log(row('… of which application startup', starts(containers), starts(swarm)))
 }
 
 function printBesideAim(name: string, rounds: readonly Round[]): void {
   const aims = starts(rounds).map(startMs => AIM_MS + startMs)
   console.log(row(name, healed(rounds), aims))
-  console.log(row("… the application's own start", starts(rounds), []))
+  console.log(row('… of which application startup', starts(rounds), []))
 }
 
 /**
@@ -93,7 +93,7 @@ function dockerObstacle(): string | undefined {
     return 'Docker is missing (apt-get install docker.io)'
   }
   const isRealRoot = /^\s*0\s+0\s/.test(readFileSync('/proc/self/uid_map', 'utf8'))
-  return isRealRoot ? undefined : 'a Docker engine needs root'
+  return isRealRoot ? undefined : 'Docker needs root'
 }
 
 const healed = (rounds: readonly Round[]) => rounds.map(({ healedMs }) => healedMs)

@@ -58,7 +58,7 @@ function print(title: string, { ours, theirs }: Costs): void {
     )
   console.log(head(title, 'serf'))
   console.log(line('resident memory, MiB', 'rssMib'))
-  console.log(line('… of it anonymous (RssAnon), MiB', 'rssAnonMib'))
+  console.log(line('… of which anonymous (RssAnon), MiB', 'rssAnonMib'))
   console.log(line('CPU, ms per s', 'cpuMsPerSecond'))
 }
 

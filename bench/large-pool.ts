@@ -144,9 +144,9 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   )
 
   console.log(head(`${ENDPOINTS.toLocaleString('en')} endpoints in one pool`, 'aim'))
-  console.log(row(`a new one takes requests, ms (n=${CHANGES})`, times.add, [AIM_MS]))
-  console.log(row('one that terminates is drained, ms', times.drain, [AIM_MS]))
-  console.log(row('one that is removed is drained, ms', times.remove, [AIM_MS]))
+  console.log(row(`added until in rotation, ms (n=${CHANGES})`, times.add, [AIM_MS]))
+  console.log(row('terminating until drained, ms', times.drain, [AIM_MS]))
+  console.log(row('removed until drained, ms', times.remove, [AIM_MS]))
   console.log(row('500 in 50 slices are drained, ms', [burstMs], []))
   console.log(row('from the first start until all serve, ms', [startMs], []))
   console.log(row('haproxy -c reads the file, ms', checkMs, []))

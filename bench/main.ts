@@ -39,62 +39,74 @@ const DEADLINE_S = 3 * 3_600
 const CHECKED = ['request', 'sites', 'memory', 'large-pool', 'applications']
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
-  join: { what: 'join, leave and crash: until the traffic follows', table: actsTable },
-  cut: { what: 'a host whose cables are cut', table: cutTable },
+  join: {
+    what: 'how quickly traffic follows when a server joins, leaves or crashes',
+    table: actsTable,
+  },
+  cut: { what: 'how quickly an unplugged host is taken out of rotation', table: cutTable },
   heal: {
-    what: 'a power loss: until N replicas are in traffic, beside Docker Swarm',
+    what: 'how quickly replicas are replaced after a power loss, compared with Docker Swarm',
     table: healTable,
   },
   overload: {
-    what: 'a surge and a hung replica, beside HAProxy by hand, Traefik and Caddy',
+    what: 'a traffic surge and a hung replica, compared with HAProxy, Traefik and Caddy',
     table: overloadTable,
   },
   address: {
-    what: 'a shared address: gaps and planned moves, beside static keepalived',
+    what: 'downtime while the virtual IP moves, compared with static keepalived',
     table: addressTable,
   },
   registries: {
-    what: 'Consul and Nomad: new servers and a rolling update, beside Traefik',
+    what: 'Consul and Nomad: new servers and a rolling update, compared with Traefik',
     table: registriesTable,
   },
   deploy: {
-    what: 'a changed line on two hosts, with a worker and without one',
+    what: 'time to deploy a one-line change to two hosts, with and without a worker',
     table: deployTable,
   },
-  nextjs: { what: 'the builds and the bytes of Next.js on three hosts', table: nextjsTable },
+  nextjs: {
+    what: 'build time and data transferred when deploying Next.js to three hosts',
+    table: nextjsTable,
+  },
   applications: {
-    what: '1 and 50 applications on two hosts: a deploy, a crash, rest, a boot',
+    what: 'deploy time, crash handling, idle cost and boot time with 1 and 50 applications',
     table: applicationsTable,
   },
   growth: { what: "the agent's memory after 50 to 200 deploys", table: growthTable },
-  backup: { what: 'a backup and a restore, beside the bare dump and restic', table: backupTable },
+  backup: {
+    what: 'backup and restore, compared with plain database dumps and restic',
+    table: backupTable,
+  },
   idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {
-    what: '5,000 endpoints of Kubernetes in one pool: one change, and memory',
+    what: 'time per change and memory use with 5,000 Kubernetes endpoints in one pool',
     table: largePoolTable,
   },
-  'many-pools': { what: 'one change among 50 pools, beside that pool alone', table: manyPoolsTable },
+  'many-pools': {
+    what: 'time per change with 50 pools, compared with one pool',
+    table: manyPoolsTable,
+  },
   request: {
-    what: 'CPU time for a request, beside plain HAProxy, Traefik and Caddy',
+    what: 'CPU time per request, compared with plain HAProxy, Traefik and Caddy',
     table: requestTable,
   },
-  rules: { what: 'the share of each group of rules in a GET', table: rulesTable },
-  sites: { what: "CPU time of a balancer's agent with 30 sites", table: sitesTable },
+  rules: { what: 'CPU time that each group of HAProxy rules adds to a GET', table: rulesTable },
+  sites: { what: "CPU time of a load balancer's agent with 30 sites", table: sitesTable },
   memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },
-  prover: { what: "how much prove's own client can send", table: proverTable },
+  prover: { what: 'the request rate that muster prove can generate', table: proverTable },
 }
 
 const HELP = `npm run bench [-- [--only TABLE,…] [--each] [--minutes N] [--check | --record]]
 
-Measures Muster beside a hand-made chain of Serf, handlers and HAProxy, and beside Serf.
-Everything takes hours; leave the machine alone meanwhile. bench/README.md says what is measured.
+Measures Muster's speed and resource use, and compares them with other tools. Running all tables takes
+hours, during which the machine must be otherwise idle. bench/README.md explains the figures.
 
-  --only TABLE,…   only these tables:
+  --only TABLE,…   run only these tables:
 ${Object.entries(TABLES)
   .map(([name, { what }]) => `                     ${name.padEnd(12)} ${what}`)
   .join('\n')}
-  --each           every repetition, too
-  --minutes N      the length of the load in the table memory. Default: 10
+  --each           also print the result of every repetition
+  --minutes N      how long the memory benchmark sends traffic. Default: 10
   --check          exit with 1 if a ratio is clearly worse than in bench/ratios.json. Runs ${CHECKED.join(', ')}
   --record         run the same tables, and write their ratios into that file
 

@@ -39,7 +39,7 @@ export async function memoryTable(bench: Bench): Promise<void> {
   const measure = () => ({
     "a server's agent": Math.max(...servers.map(({ process }) => mibOf(process.identity.pid))),
     "a balancer's agent": mibOf(agent),
-    'it and HAProxy': mibOf(agent) + mibOf(master) + mibOf(worker),
+    'agent and HAProxy': mibOf(agent) + mibOf(master) + mibOf(worker),
     'an empty Node': mibOf(empty.identity.pid),
   })
   const print = (name: string, cells = Object.values(measure()).map(mib => mib.toFixed(0))) =>

@@ -42,7 +42,7 @@ export const HAND_WRITTEN: Make = {
 }
 
 export const MAKES: readonly Make[] = [
-  { name: 'Muster as init sets it up', replaces: true, start: tier => startMuster(tier, {}) },
+  { name: 'Muster with default settings', replaces: true, start: tier => startMuster(tier, {}) },
   {
     name: 'Muster with an HTTP check',
     replaces: true,

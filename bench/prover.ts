@@ -28,7 +28,7 @@ export async function proverTable(bench: Bench): Promise<void> {
     const columns = ['sent per s', 'lag p99, ms', 'µs each', 'on time']
       .map(name => name.padStart(12))
       .join('')
-    console.log(`\n${"prove's own client".padEnd(34)}${columns}`)
+    console.log(`\n${'the client of muster prove'.padEnd(34)}${columns}`)
     for (const rate of RATES) {
       bench.note(`${rate} a second of each kind`)
       const cost = await costOf(url, rate)

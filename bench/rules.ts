@@ -19,10 +19,10 @@ const LOAD = { method: 'GET', seconds: 2, perSecond: 1_000 } as const
 const GROUPS = {
   'nothing (the noise)': /^$/,
   'the access log': /log global|log-format|muster_host/,
-  "the request's id": /^ +http.*muster_id/,
+  'the request ID': /^ +http.*muster_id/,
   'checks of host and method': /METH_CONNECT|muster-probe|fhdr\(host\) -m|del-header upgrade/,
   'proxy headers': /^ +http.*forwarded/i,
-  "a visitor's limits": /^ +http.*(muster_(key|turn|limited)|sc[01]|gp[ct].\(1)/,
+  'per-client limits': /^ +http.*(muster_(key|turn|limited)|sc[01]|gp[ct].\(1)/,
   maintenance: /muster_maintenance/,
   retries: /tcp-response|muster_(url|own)|retry-on/,
   'uploads, streams and the queue':

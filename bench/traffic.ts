@@ -38,7 +38,7 @@ export async function untilIn(
 ): Promise<number> {
   while ((await ask(chain.site)) !== ip) {
     if (performance.now() - startedAtMs > TIMEOUT_MS)
-      throw new Error(`${chain.make}: ${ip} did not get into traffic`)
+      throw new Error(`${chain.make}: ${ip} did not get into rotation`)
     await pause(POLL_MS)
   }
   return performance.now() - startedAtMs
@@ -53,7 +53,7 @@ export async function untilOut(chain: Chain, ip: string): Promise<number> {
   let lastMs = startedAtMs
   while (performance.now() - lastMs < SILENCE_MS) {
     if (['', ip].includes(await ask(chain.site))) lastMs = performance.now()
-    if (lastMs - startedAtMs > TIMEOUT_MS) throw new Error(`${chain.make}: ${ip} stayed in traffic`)
+    if (lastMs - startedAtMs > TIMEOUT_MS) throw new Error(`${chain.make}: ${ip} stayed in rotation`)
     await pause(POLL_MS)
   }
   return lastMs - startedAtMs
@@ -93,7 +93,8 @@ export async function crashAll(chain: Chain, servers: readonly Crashable[]): Pro
     await pause(POLL_MS)
   }
   await killing
-  if (outAfterMs.size < servers.length) throw new Error(`${chain.make}: a killed server stayed in`)
+  if (outAfterMs.size < servers.length)
+    throw new Error(`${chain.make}: a killed server stayed in rotation`)
   return [...outAfterMs.values()]
 }
 

@@ -34,6 +34,6 @@ export async function wrk(
   writeFileSync(script, lines.join('\n'))
   const argv = ['-t1', `-c${CONNECTIONS}`, `-d${seconds}s`, '--timeout=30s', '-s', script, url]
   const { stdout } = await promisify(execFile)('wrk', argv)
-  if (/Non-2xx|Socket errors/.test(stdout)) throw new Error(`requests have failed:\n${stdout}`)
+  if (/Non-2xx|Socket errors/.test(stdout)) throw new Error(`requests failed:\n${stdout}`)
   return Number(/(\d+) requests in/.exec(stdout)?.[1])
 }

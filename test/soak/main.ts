@@ -7,10 +7,13 @@ import type { History } from './history.ts'
 import { report, soakSite } from './run.ts'
 import { FILES } from '../booted/shell.ts'
 
-const HELP = `npm run soak -- [--minutes 60] [--seed N]     a deployed site on five hosts, under all faults at once
-  --rented                              on public addresses: with the tunnel, a hook, and a service that runs each minute
-  --retry-posts                         takes a protection out, so the judge must fail
-  --judge FILE                          judges the history.json of a run, also of one that still goes on`
+const HELP = `npm run soak -- [--minutes 60] [--seed N] [OPTION…]
+
+Deploys a site to five hosts, injects overlapping faults, and checks that no request or write is lost.
+
+  --rented        simulate rented servers: public IP addresses, a WireGuard tunnel, a failover hook and a scheduled job
+  --retry-posts   allow POSTs to be retried, which is unsafe, to show that the checks can fail
+  --judge FILE    only check the history.json of another run, which may still be in progress`
 
 const { values } = parseArgs({
   options: {
