@@ -22,3 +22,17 @@ test("neither the user's SSH agent nor their X11 display is forwarded to a host"
   const settings = readFileSync(`${folder}/settings`, 'utf8').split('\n')
   expect(settings).toEqual(expect.arrayContaining(['forwardagent no', 'forwardx11 no']))
 })
+
+test('if ssh fails without any output, the error still says what failed', {
+  tags: 'system',
+}, async () => {
+  const folder = temporaryDirectory()
+  const quietSsh = `#!/bin/sh\nexec ${programPath('ssh')} -F none -o LogLevel=QUIET -o ProxyCommand=false "$@"\n`
+  writeFileSync(`${folder}/ssh`, quietSsh, { mode: 0o755 })
+  vi.stubEnv('PATH', `${folder}:${process.env['PATH']}`)
+  onTestFinished(() => void vi.unstubAllEnvs())
+
+  await expect(Connection.open('host', `${folder}/socket`, false)).rejects.toThrow(
+    /^the SSH connection failed/,
+  )
+})

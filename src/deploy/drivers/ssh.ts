@@ -191,7 +191,9 @@ function rethrowSshFailure(thrown: unknown): never {
 
 function describeConnectFailure(destination: string, stderr: string): string {
   const login = shell`ssh ${destination}`
+  // With a LogLevel of ERROR or QUIET in the user's configuration, `ssh` can fail without any output.
+  const reason = stderr || 'the SSH connection failed, and ssh gave no reason'
   if (!/Host key verification failed/.test(stderr) || /CHANGED/.test(stderr))
-    return `${stderr}\nTo try it yourself: ${login}`
+    return `${reason}\nTo try it yourself: ${login}`
   return `the host key is not known. Check and accept it once with ${login}. In CI, add it to ~/.ssh/known_hosts`
 }
