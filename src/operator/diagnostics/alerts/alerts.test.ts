@@ -993,6 +993,15 @@ test("if a service's environment variables differ between hosts, the alert names
   expect(alertsIn(node({ environments: environments.slice(1) }))).toEqual([])
 })
 
+test('a deploy that has reached only some hosts raises no alert about environment variables', () => {
+  const environments = THREE.map(node => ({
+    node,
+    service: 'app',
+    variables: [{ name: 'SOURCE_COMMIT', digest: node === 'web-1' ? 'bbbb' : 'cccc' }],
+  }))
+  expect(alertsIn(node({ environments }))).toEqual([])
+})
+
 test("another agent's alert is listed once, and its next step is never a command", () => {
   const own = firstAlert(down({}))
   const told = (id: string) => fromSharedAlert({ ...toSharedAlert(own, 0), id }, 0)

@@ -17,6 +17,8 @@ export function findEnvironmentDifferences(all: readonly EnvironmentFacts[]): En
       digests: new Map(variables.map(({ name, digest }) => [name, digest])),
     }))
     const names = new Set(hosts.flatMap(({ digests }) => [...digests.keys()]))
+    // Muster sets this variable itself, and it differs between the hosts during every deploy.
+    names.delete('SOURCE_COMMIT')
     // Each digest holds two hashes of the value: one with the host's own name and IP address removed,
     // and one of the unchanged value (see `listHashedEnvironments`). A variable only differs if the
     // hosts disagree on both hashes.
