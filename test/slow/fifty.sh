@@ -17,6 +17,8 @@ BOOT_KEEP=$SITE_FILES/disk-1 boot lb-1 10.0.0.1
 BOOT_KEEP=$SITE_FILES/disk-2 boot web-1 10.0.0.2
 start_authority
 publish_roots
+# The load balancer probes its own sites, and raises an alert for each one whose certificate it doesn't trust.
+"$on" lb-1 'systemctl set-environment NODE_EXTRA_CA_CERTS=/mnt/trusted.crt'
 ip addr add 10.0.0.66/24 dev site # the attacker
 
 laptop=$SITE_FILES/laptop
