@@ -18,7 +18,9 @@ export function makeRoomForLog(logPath: string): void {
     const { bavail, bsize } = statfsSync(dirname(logPath))
     const bytes = statSync(path, { throwIfNoEntry: false })?.size ?? 0
     const isNew = !statSync(logPath, { throwIfNoEntry: false })?.blocks
-    if (isNew && bavail * bsize < SHARE_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
+    // Free a share even if one is already free, because logs reserve their space asynchronously. That
+    // share may belong to another replica that is starting at the same time.
+    if (isNew && bavail * bsize < BALLAST_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
     else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) allocateBallast(path)
   } catch {
     // Start the service anyway. If the disk isn't writable, that is reported when its log is used.
