@@ -41,8 +41,8 @@ export async function runReleaseSwitch(
   try {
     await runOnEachHost(behind, host => callHost(work, host, 'offer', offer))
   } catch (failure) {
-    // The agents already validated the release itself, so a refusal here means that another deploy has
-    // taken its deploy number.
+    // The agents already validated the release itself, so a refusal here means that another deploy
+    // started first.
     if (failure instanceof Error && failure.cause instanceof RefusedError) return 'overtaken'
     throw failure
   }

@@ -291,7 +291,8 @@ const NOTES = {
     `note: ${application} must be deployed separately, because it cannot be copied to this host${ifKnown`: ${problem}`}`,
 
   // The following notes arise while the steps are running, rather than during planning.
-  overtaken: (_fields: object) => 'another deploy changed the hosts first; planning again',
+  overtaken: (_fields: object) =>
+    'another deploy started first and may have changed the hosts; planning again',
   'assets-missing': ({ problem }: On<{ problem: string }>) =>
     `warning: the assets of the previous release are missing here: ${problem}`,
   'not-demoted': ({ problem }: On<{ problem: string }>) =>

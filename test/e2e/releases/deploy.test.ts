@@ -143,6 +143,25 @@ test("all hosts end up on the same release if the user's machine, the deploying 
   await untilAllRun(fleet, hosts, 'v7')
 })
 
+test('a deploy succeeds right after another deploy lost its agent and left its leases behind', {
+  tags: 'slow',
+}, async () => {
+  await using fleet = await openShop([1, 2])
+  await deploy(fleet)
+  fleet.commit('shop', 'v2')
+  const abandoned = fleet.start('shop', ['deploy', '--verbose', '--canary-time', '1m'], {
+    SHOP_SECRET: SECRET,
+  })
+  await abandoned.untilOutput('watching the new release')
+  await fleet.tier.signal('host-1', 'KILL', 1)
+  fleet.startAgent(1)
+  expect(await abandoned.exited).toBe(1)
+
+  fleet.commit('shop', 'v3')
+  await deploy(fleet)
+  await untilAllRun(fleet, [1, 2], 'v3')
+})
+
 test("two simultaneous deploys take turns, and two applications can't affect each other or read each other's files", {
   tags: 'slow',
 }, async () => {

@@ -19,7 +19,12 @@ import {
   waitForLock,
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
-import { AgentUnreachableError, apiRequest, waitForCertificates } from '../../../cluster/api/index.ts'
+import {
+  AgentUnreachableError,
+  apiRequest,
+  RefusedError,
+  waitForCertificates,
+} from '../../../cluster/api/index.ts'
 import { isBindMount, listFiles } from '../../../host/volumes/index.ts'
 import {
   assertIsNewHost,
@@ -42,6 +47,7 @@ import { describeTransfers } from '../../../balancer/drain/sentences.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { getApplicationPrefix, isBalancer } from '../../../cluster/tags/tags.ts'
 import {
+  LEASE_MS,
   listApplications,
   findWrittenFiles,
   findLastRelease,
@@ -149,6 +155,8 @@ const CLEAN_STOP_TIMEOUT_MS = 15_000
 /** An agent that doesn't respond within this time is considered to be hung. */
 const AGENT_RESPONSE_TIMEOUT_MS = 5_000
 const AGENT_WAIT_MS = 60_000
+/** Extra time to wait for a lease to expire, because the agent only checks its lease once a second. */
+const LEASE_MARGIN_MS = 5_000
 
 type Result<Name extends Operation> =
   ResponseFor<Name> extends Record<string, never> ? void : ResponseFor<Name>
@@ -203,8 +211,10 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   buildProgress: async (body, { application, socket }) =>
     void (await apiRequest(socket, 'POST /internal/build-progress', { application, body })),
   store,
-  async offer(request, { application, socket, host }) {
+  async offer(request, context) {
+    const { application, socket, host } = context
     host.stored.delete(request.release) // a retry must store the release again, to get a fresh writable layer
+    await waitForAbandonedLease(context)
     await apiRequest(socket, 'POST /internal/offer', { ...request, application })
   },
   begin: (request, { application, socket }) =>
@@ -560,6 +570,28 @@ async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
         `the volume ${volume} was kept, and the pinned snapshot ${shortIdOf(snapshot)} has a copy of it`,
       )
   }
+}
+
+/**
+ * If another deploy has a lease on this host, waits long enough for an abandoned lease to expire. A
+ * deploy abandons its leases if its agent dies or is cut off, and they would make this deploy fail. A
+ * lease that outlasts the wait belongs to a running deploy, which the command waits for later.
+ * @throws RefusedError if the lease ended, because the other deploy may have changed the hosts. The
+ *   command then plans again.
+ */
+async function waitForAbandonedLease(context: OperationContext): Promise<void> {
+  const { signal, onLine } = context
+  const fetchLease = async () => (await fetchHostReport(context)).application.lease
+  const lease = await fetchLease()
+  if (lease === undefined) return
+  onLine(`waiting for a deploy by ${lease.user} to finish`)
+  const hasEnded = await poll(async () => (await fetchLease()) === undefined, {
+    pauseMs: 500,
+    timeoutMs: LEASE_MS + LEASE_MARGIN_MS,
+    signal,
+  })
+  signal.throwIfAborted()
+  if (hasEnded) throw new RefusedError(`a deploy by ${lease.user} started first`)
 }
 
 /**
