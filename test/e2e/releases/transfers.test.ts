@@ -82,6 +82,8 @@ test.for([false, true])(
     await deployFirst(fleet, { drain: '4s', transfers: '30s', first })
     using upload = begin(fleet, 'POST', '/upload')
     using download = begin(fleet, 'GET', '/download?seconds=600')
+    // A request only counts as a transfer after 3 seconds, and this deploy can finish sooner than that.
+    await until(() => upload.state.sent >= 500_000)
     fleet.commit('shop', 'v2', APP)
     const { status, output } = await fleet.muster('shop', ['deploy', '--canary-time', '0'])
     expect(status, output).toBe(0)
