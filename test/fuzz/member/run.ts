@@ -10,6 +10,7 @@ import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
 import { messageOf, poll } from '../../../src/base/tools/index.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
+import { getLocalReplicas } from '../../../src/cluster/tags/index.ts'
 import {
   LONG_TIMEOUT_CHECK,
   loadOn,
@@ -204,6 +205,14 @@ async function recover(
     async () => ({ servers: await poolOf(lb), scale: (await lb.status()).scale?.[0] }),
     ({ servers, scale }) =>
       servers.length === scale?.desired && scale.serving === scale.desired && scale.starting === 0,
+  )
+  // A replica that has left the pool keeps its slot until its process exits.
+  await eventually(
+    () => apiRequest(lb.socket, 'GET /v1/members'),
+    ({ members }) =>
+      members.some(
+        member => member.name === 'web-3' && getLocalReplicas(member).get('web')?.capacity === 1,
+      ),
   )
   await tier.ask(lb, 'drain', 'web-2')
   await tier.ask(lb, 'drain', '--undo', 'web-2')
