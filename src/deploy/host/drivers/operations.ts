@@ -574,8 +574,9 @@ async function preserveDataIfRemoved(context: OperationContext): Promise<void> {
 
 /**
  * If another deploy has a lease on this host, waits long enough for an abandoned lease to expire. A
- * deploy abandons its leases if its agent dies or is cut off, and they would make this deploy fail. A
- * lease that outlasts the wait belongs to a running deploy, which the command waits for later.
+ * deploy abandons its leases if its agent dies or loses its network connection, and those leases would
+ * make this deploy fail. If the lease still exists after the wait, the other deploy is still running,
+ * and `muster deploy` waits for that deploy in a later step.
  * @throws RefusedError if the lease ended, because the other deploy may have changed the hosts. The
  *   command then plans again.
  */

@@ -18,8 +18,8 @@ export function makeRoomForLog(logPath: string): void {
     const { bavail, bsize } = statfsSync(dirname(logPath))
     const bytes = statSync(path, { throwIfNoEntry: false })?.size ?? 0
     const isNew = !statSync(logPath, { throwIfNoEntry: false })?.blocks
-    // Free a share even if one is already free, because logs reserve their space asynchronously. That
-    // share may belong to another replica that is starting at the same time.
+    // Shrink the ballast file even if the disk has room for one log. Logs reserve their space
+    // asynchronously, so another replica that is starting at the same time may need that room.
     if (isNew && bavail * bsize < BALLAST_BYTES) truncateSync(path, Math.max(0, bytes - SHARE_BYTES))
     else if (bytes < BALLAST_BYTES && bavail * bsize > 2 * BALLAST_BYTES) allocateBallast(path)
   } catch {
