@@ -227,3 +227,17 @@ test('accepting the loss of a volume does not cover the data that is written aft
     { code: 'volume-lost' },
   ])
 })
+
+test('a rollback asks before it starts a removed database whose volume is gone', async () => {
+  const site = new ModelSite('lan', 'lan')
+  const file = fileOf({ ...FIRST, db: 'pg', volume: 'pgdata' })
+  await site.run({ file: fileOf(FIRST) })
+  site.host('a').volumes.set('shop_data', [1])
+  await site.run({ file, accepts: [...HARMLESS, 'volume-left'] })
+  site.host('a').volumes.delete('shop_data')
+
+  expect(site.plan({ kind: 'rollback', file }).refusals).toMatchObject([
+    { code: 'rollback-volume-gone', volume: 'data', on: 'a' },
+  ])
+  expect(await site.run({ kind: 'rollback', file, accepts: ['rollback-volume-gone'] })).toBe('complete')
+})

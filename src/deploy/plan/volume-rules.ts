@@ -324,6 +324,10 @@ function* checkVolumeHasNewestData(
     yield { ...buildVolumeConsent(site, 'volume-older', known) }
   else if (only && others.length === 0)
     yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
+  // A deploy may start a deleted volume afresh, because the operator asked for it in `muster.yaml`. In a
+  // rollback, the operator expects the earlier release to find its data.
+  else if (known && intent.kind === 'rollback' && hasHostLostVolume(agent, known))
+    yield { ...buildVolumeConsent(site, 'rollback-volume-gone', known) }
   else if (
     same.length === 0 &&
     !name.startsWith('/') &&
