@@ -65,7 +65,9 @@ test('in a terminal, the demo keeps running until Ctrl-C, and the commands that 
 
 test('a demo that loses requests fails, and says which requests were lost, when and why', async () => {
   const { demo, directory } = startDemo()
-  await demo.untilOutput('The traffic rises')
+  // A lost request is reported under the phase in which it was sent. Wait until the traffic has been
+  // rising for a while, so that the open requests no longer belong to the calm phase.
+  await demo.untilOutput(/The traffic rises.*web: 3 → \d+ replicas/s)
   const [sandbox = ''] = readdirSync(directory)
   const status = await apiRequest(join(directory, sandbox, 'balancer/a.sock'), 'GET /v1/status')
   const master = identifyProcess(status.balancer?.haproxy.pid ?? 0) as ProcessIdentity
