@@ -200,7 +200,7 @@ export const DATA_REFUSALS = {
   'volume-older': (refusal: VolumeConsent) =>
     `this release would use data that an earlier deploy left in ${volumeText(refusal)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(refusal)}`,
   'rollback-volume-gone': (refusal: VolumeConsent) =>
-    `the earlier release stores data in ${volumeText(refusal)}, which a later deploy stopped using and which is now gone. If it is on a separate disk, mount that disk. To undo only the code, revert the commit and deploy\nTo start the earlier release with that volume EMPTY, ${consentText(refusal)}`,
+    `the earlier release stores data in ${volumeText(refusal)}, which a later deploy stopped using and which is now gone. If the volume is on a separate disk, mount that disk\nTo start the earlier release with that volume EMPTY, ${consentText(refusal)}`,
   'volume-split': (refusal: VolumeConsent<{ to: string }>) =>
     `${volumeText(refusal)} contains data, but ${refusal.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${refusal.on}]\nIf ${refusal.to} should have separate data, ${consentText(refusal)}`,
   'volume-of-other-name': (refusal: VolumeConsent<{ other: string } & Carried>, wording: Wording) =>
