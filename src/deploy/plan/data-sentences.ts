@@ -199,8 +199,8 @@ export const DATA_REFUSALS = {
     `${volumeText(named)} has yet to be created, so that host cannot be skipped`,
   'volume-older': (refusal: VolumeConsent) =>
     `this release would use data that an earlier deploy left in ${volumeText(refusal)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(refusal)}`,
-  'rollback-volume-gone': (refusal: VolumeConsent) =>
-    `the earlier release stores data in ${volumeText(refusal)}, which a later deploy stopped using and which is now gone. If the volume is on a separate disk, mount that disk\nTo start the earlier release with that volume EMPTY, ${consentText(refusal)}`,
+  'unused-volume-gone': (refusal: VolumeConsent<{ hasFiles: boolean }>) =>
+    `this release needs ${volumeText(refusal)}, which an earlier deploy stopped using and which is now gone.${refusal.hasFiles ? ' The files in its place are of unknown age.' : ''} If the volume is on a separate disk, mount that disk\nTo start ${refusal.hasFiles ? 'with these files' : 'with that volume EMPTY'}, ${consentText(refusal)}`,
   'volume-split': (refusal: VolumeConsent<{ to: string }>) =>
     `${volumeText(refusal)} contains data, but ${refusal.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${refusal.on}]\nIf ${refusal.to} should have separate data, ${consentText(refusal)}`,
   'volume-of-other-name': (refusal: VolumeConsent<{ other: string } & Carried>, wording: Wording) =>

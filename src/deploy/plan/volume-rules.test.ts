@@ -237,7 +237,38 @@ test('a rollback asks before it starts a removed database whose volume is gone',
   site.host('a').volumes.delete('shop_data')
 
   expect(site.plan({ kind: 'rollback', file }).refusals).toMatchObject([
-    { code: 'rollback-volume-gone', volume: 'data', on: 'a' },
+    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
   ])
-  expect(await site.run({ kind: 'rollback', file, accepts: ['rollback-volume-gone'] })).toBe('complete')
+  expect(await site.run({ kind: 'rollback', file, accepts: ['unused-volume-gone'] })).toBe('complete')
+})
+
+test('a deploy asks before it brings back a removed database whose volume is gone', async () => {
+  const site = new ModelSite('lan', 'lan')
+  const file = fileOf(FIRST)
+  const { db: _, ...services } = file.services
+  await site.run({ file })
+  site.host('a').volumes.set('shop_data', [1])
+  await site.run({ file: { ...file, services }, accepts: [...HARMLESS, 'volume-left'] })
+  site.host('a').volumes.delete('shop_data')
+
+  expect(site.plan({ file }).refusals).toMatchObject([
+    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
+  ])
+  expect(await site.run({ file, accepts: ['unused-volume-gone'] })).toBe('complete')
+})
+
+test('a deploy that returns to an earlier volume does not promise its data if that volume is gone', async () => {
+  const site = new ModelSite('lan', 'lan')
+  await site.run({ file: fileOf(FIRST) })
+  site.host('a').volumes.set('shop_data', [1])
+  await site.run({
+    file: fileOf({ ...FIRST, volume: 'pgdata' }),
+    accepts: [...HARMLESS, 'volume-left'],
+  })
+  site.host('a').volumes.delete('shop_data')
+
+  expect(site.plan({ file: fileOf(FIRST), accepts: HARMLESS }).refusals).toMatchObject([
+    { code: 'volume-left', volume: 'pgdata', instead: [{ volume: 'data', isOlder: false }] },
+    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
+  ])
 })

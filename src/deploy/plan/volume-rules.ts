@@ -208,7 +208,9 @@ function* checkExistingVolumes(
         .map(other => ({
           volume: other.name,
           on: other.host,
-          isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
+          isOlder: volumes.some(
+            old => !old.isCurrent && isSameVolume(old, other) && !isUnusedVolumeGone(site, old),
+          ),
         }))
       const sameServiceUsers = use.users.filter(user => user.service === service)
       // No data is lost if services merely exchange volumes, for example when two services swap names.
@@ -297,6 +299,7 @@ function* checkVolumeHasNewestData(
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
+  const hasFiles = agent?.found[name]?.hasFiles
   const isSubstitute = earlierRefusals.some(
     refusal =>
       refusal.code === 'volume-left' &&
@@ -311,23 +314,22 @@ function* checkVolumeHasNewestData(
       yield {
         ...buildVolumeConsent(site, 'volume-lost', known),
         allLost: listLostVolumes(site),
-        hasFiles: agent?.found[name]?.hasFiles === true,
+        hasFiles: hasFiles === true,
       }
     else if (returns && intent.kind === 'rollback' && !isSubstitute)
       yield { ...buildVolumeConsent(site, 'volume-older', known) }
     return
   }
+  const isGone = known !== undefined && isUnusedVolumeGone(site, known)
+  if (isGone)
+    yield { ...buildVolumeConsent(site, 'unused-volume-gone', known), hasFiles: hasFiles === true }
   if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
-  if (known && (agent?.found[name]?.hasFiles ?? true) && !isFilledByBuild(site, use))
+  if (known && !isGone && hasFiles !== false && !isFilledByBuild(site, use))
     yield { ...buildVolumeConsent(site, 'volume-older', known) }
   else if (only && others.length === 0)
     yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
-  // A deploy may start a deleted volume afresh, because the operator asked for it in `muster.yaml`. In a
-  // rollback, the operator expects the earlier release to find its data.
-  else if (known && intent.kind === 'rollback' && hasHostLostVolume(agent, known))
-    yield { ...buildVolumeConsent(site, 'rollback-volume-gone', known) }
   else if (
     same.length === 0 &&
     !name.startsWith('/') &&
@@ -338,6 +340,21 @@ function* checkVolumeHasNewestData(
       ...buildVolumeConsent(site, 'volume-split', { name, host: holders[0], generation: 0 }),
       to: host,
     }
+}
+
+/**
+ * Returns true if a host has lost a volume that an earlier deploy stopped using. The volume may have
+ * been deleted on purpose, but it looks the same if its disk isn't mounted.
+ */
+function isUnusedVolumeGone(
+  site: Pick<Site, 'intent' | 'members' | 'history'>,
+  volume: KnownVolume,
+): boolean {
+  const agent = site.members.find(({ label }) => label === volume.host)?.agent
+  // Once the operator has accepted the loss, the deploy recreates the volume, so it no longer looks
+  // lost when the remaining steps are planned.
+  const { token } = buildVolumeConsent(site, 'unused-volume-gone', volume)
+  return hasHostLostVolume(agent, volume) || isConsentGiven(site, token)
 }
 
 /**

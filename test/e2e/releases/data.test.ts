@@ -404,6 +404,35 @@ test("accepting the loss of a volume doesn't allow a later deploy to leave the n
   )
 })
 
+test('a removed database only comes back without its data after confirmation, in a deploy or a rollback', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, muster } = application('diary')
+  const disk = `${fleet.tier.directory}/disk`
+  const rows = () => readFileSync(`${disk}/pg/rows`, 'utf8')
+  const jobs = { command: 'sleep 600', ...onSecond() }
+  const db = { image: 'pg:1', port: 80, volumes: [`${disk}/pg:${PGDATA}`], ...onSecond() }
+  await deploy({ jobs, db })
+  sh(`echo written >>${disk}/pg/rows`)
+  await deploy({ jobs }, 0, ACCEPT)
+
+  // Unmounting a disk has the same effect: it leaves an empty mount point.
+  sh(`mv ${disk} ${disk}.unmounted && mkdir ${disk}`)
+  expect(await muster(2, 'rollback')).toContain('mount that disk')
+  expect(await deploy({ jobs, db }, 2)).toContain('mount that disk')
+  expect(sh(`ls -A ${disk}`)).toBe('')
+
+  sh(`rmdir ${disk} && mv ${disk}.unmounted ${disk}`)
+  expect(await deploy({ jobs, db }, 2)).toContain('data that an earlier deploy left')
+  await deploy({ jobs, db }, 0, ACCEPT)
+  expect(rows()).toContain('written')
+
+  await deploy({ jobs }, 0, ACCEPT)
+  sh(`rm -r ${disk}/pg`)
+  await deploy({ jobs, db }, 0, ...acceptOptionsIn(await deploy({ jobs, db }, 2)))
+  expect(rows()).toBe('start 1\n')
+})
+
 test("correcting a volume's path keeps the data that its server held only in memory, and a backup pauses that server", async () => {
   const { deploy, muster } = application('queue')
   const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
