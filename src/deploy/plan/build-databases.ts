@@ -41,10 +41,10 @@ export function planBuildDatabases(site: Site, origin: Origin, volumes: Volume[]
     const { id, partOf } = buildTarget(site, name, {}, origin, volumes, others)
     const { release } = partOf(host)
     const hostVolumes = site.volumes.filter(volume => volume.host === host.label)
-    const newVolumes = listUsedVolumes(databases)
+    const unusedVolumes = listUsedVolumes(databases)
       .map(use => use.name)
-      .filter(volume => !host.agent.found[volume]?.hasFiles)
       .filter(volume => !hostVolumes.some(old => old.name === volume && old.isCurrent))
+    const newVolumes = unusedVolumes.filter(volume => !host.agent.found[volume]?.hasFiles)
     return {
       host: host.label,
       services: databases.map(service => service.name),
@@ -53,7 +53,8 @@ export function planBuildDatabases(site: Site, origin: Origin, volumes: Volume[]
         release: { ...release, settings: { services: release.settings.services } },
         assets: [],
         keepsDatabases: false,
-        acceptsLoss: newVolumes,
+        // `planVolumes` has already asked about each of these volumes that a release once used.
+        acceptsLoss: unusedVolumes,
         leftovers: findLeftoverVolumes(site, host),
         salt: origin.salt,
         isClean: intent.kind === 'deploy' && intent.isClean,

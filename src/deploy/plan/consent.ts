@@ -45,3 +45,21 @@ export function buildVolumeConsent<Code extends string>(
     token: computeConsentToken(site, code, name, host, generation, ...details),
   }
 }
+
+/**
+ * Returns the consent request for continuing without a lost volume. Consent to start with the files
+ * that are in the volume's place has its own token, which stops working if those files disappear too.
+ * The token for starting empty always works, because the service itself may have created the files
+ * before the command was interrupted.
+ */
+export function buildLossConsent(site: ConsentContext, volume: Subject, hasFiles: boolean) {
+  const startEmpty = buildVolumeConsent(site, 'volume-lost', volume)
+  return hasFiles && !isConsentGiven(site, startEmpty.token)
+    ? buildVolumeConsent(site, 'volume-lost', volume, 'with files')
+    : startEmpty
+}
+
+/** Returns true if the operator gave either of the tokens from `buildLossConsent`. */
+export function isLossAccepted(site: ConsentContext, volume: Subject): boolean {
+  return isConsentGiven(site, buildLossConsent(site, volume, true).token)
+}

@@ -7,7 +7,7 @@ import { toHostLabel } from '../../application/index.ts'
 import { isBindMount, isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { isSameVolume, type VolumeUse, listWritableMounts } from '../../replicas/applications/index.ts'
 import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
-import { buildVolumeConsent, isConsentGiven } from './consent.ts'
+import { buildVolumeConsent, isConsentGiven, isLossAccepted } from './consent.ts'
 import { labelsOf, type Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Site } from './site.ts'
@@ -96,7 +96,7 @@ function* findForeignSource(
   const { intent, members, application } = site
   // There is nothing to transfer if an earlier round of this command or an interrupted command already
   // did it, or if the operator agreed to abandon the data.
-  if (isConsentGiven(site, former?.filledBy) || (former && isVolumeLossAccepted(site, former)))
+  if (isConsentGiven(site, former?.filledBy) || (former && isLeftBehindWithConsent(site, former)))
     return undefined
   const isShared = next.some(other => other !== use && other.name === use.name)
   const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
@@ -134,10 +134,9 @@ function* findForeignSource(
   return { source, token }
 }
 
-function isVolumeLossAccepted(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
-  return ['volume-left', 'volume-lost'].some(code =>
-    isConsentGiven(site, buildVolumeConsent(site, code, former).token),
-  )
+function isLeftBehindWithConsent(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
+  const { token } = buildVolumeConsent(site, 'volume-left', former)
+  return isConsentGiven(site, token) || isLossAccepted(site, former)
 }
 
 /**

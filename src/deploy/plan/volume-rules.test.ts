@@ -237,27 +237,59 @@ test('a rollback asks before it starts a removed database whose volume is gone',
   site.host('a').volumes.delete('shop_data')
 
   expect(site.plan({ kind: 'rollback', file }).refusals).toMatchObject([
-    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
+    { code: 'unused-volume-empty', volume: 'data', on: 'a' },
   ])
-  expect(await site.run({ kind: 'rollback', file, accepts: ['unused-volume-gone'] })).toBe('complete')
+  expect(await site.run({ kind: 'rollback', file, accepts: ['unused-volume-empty'] })).toBe('complete')
 })
 
-test('a deploy asks before it brings back a removed database whose volume is gone', async () => {
+/** Deploys a database on host `a`, writes a row, and then deploys the application without it. */
+async function siteWithRemovedDatabase(): Promise<ModelSite> {
   const site = new ModelSite('lan', 'lan')
   const file = fileOf(FIRST)
   const { db: _, ...services } = file.services
   await site.run({ file })
   site.host('a').volumes.set('shop_data', [1])
   await site.run({ file: { ...file, services }, accepts: [...HARMLESS, 'volume-left'] })
-  site.host('a').volumes.delete('shop_data')
+  return site
+}
 
-  expect(site.plan({ file }).refusals).toMatchObject([
-    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
+test.each([
+  ['gone', (volumes: Map<string, number[]>) => volumes.delete('shop_data')],
+  ['empty', (volumes: Map<string, number[]>) => volumes.set('shop_data', [])],
+])('a deploy asks before it brings back a removed database whose volume is %s', async (_, damage) => {
+  const site = await siteWithRemovedDatabase()
+  const file = fileOf(FIRST)
+  const { accepted = [] } = site.withTokens({ file, accepts: ['volume-older'] })
+  damage(site.host('a').volumes)
+
+  expect(site.plan({ file, accepted }).refusals).toMatchObject([
+    { code: 'unused-volume-empty', volume: 'data', on: 'a' },
   ])
-  expect(await site.run({ file, accepts: ['unused-volume-gone'] })).toBe('complete')
+  expect(await site.run({ file, accepts: ['unused-volume-empty'] })).toBe('complete')
 })
 
-test('a deploy that returns to an earlier volume does not promise its data if that volume is gone', async () => {
+test('consent to start a removed database empty does not cover outdated data that reappears', async () => {
+  const site = await siteWithRemovedDatabase()
+  const file = fileOf(FIRST)
+  site.host('a').volumes.delete('shop_data')
+  const { accepted = [] } = site.withTokens({ file, accepts: ['unused-volume-empty'] })
+  site.host('a').volumes.set('shop_data', [1])
+
+  expect(site.plan({ file, accepted }).refusals).toMatchObject([{ code: 'volume-older' }])
+})
+
+test('a deploy asks before it brings back a removed database on another host, without its data', async () => {
+  const site = await siteWithRemovedDatabase()
+  const file = fileOf({ ...FIRST, dbHost: 'b' })
+
+  expect(site.plan({ file, accepts: HARMLESS }).refusals).toMatchObject([
+    { code: 'unused-volume-elsewhere', volume: 'data', on: 'a', to: 'b' },
+  ])
+  expect(await site.run({ file, accepts: [...HARMLESS, 'unused-volume-elsewhere'] })).toBe('complete')
+  expect(site.host('a').volumes.get('shop_data')).toEqual([1])
+})
+
+test('a deploy that returns to an earlier volume asks separately if that volume is gone', async () => {
   const site = new ModelSite('lan', 'lan')
   await site.run({ file: fileOf(FIRST) })
   site.host('a').volumes.set('shop_data', [1])
@@ -268,7 +300,7 @@ test('a deploy that returns to an earlier volume does not promise its data if th
   site.host('a').volumes.delete('shop_data')
 
   expect(site.plan({ file: fileOf(FIRST), accepts: HARMLESS }).refusals).toMatchObject([
-    { code: 'volume-left', volume: 'pgdata', instead: [{ volume: 'data', isOlder: false }] },
-    { code: 'unused-volume-gone', volume: 'data', on: 'a' },
+    { code: 'volume-left', volume: 'pgdata', instead: [{ volume: 'data', isOlder: true }] },
+    { code: 'unused-volume-empty', volume: 'data', on: 'a' },
   ])
 })

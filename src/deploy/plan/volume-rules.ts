@@ -24,7 +24,7 @@ import {
 } from '../../replicas/applications/index.ts'
 import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { type CarryOverArguments, pairAbandonedWithEmptyVolumes } from './carry-over.ts'
-import { buildVolumeConsent, isConsentGiven } from './consent.ts'
+import { buildLossConsent, buildVolumeConsent, isConsentGiven, isLossAccepted } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
@@ -91,8 +91,7 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleRes
   const placed = listHostsWithRoles(site)
   // A volume gets a new generation if it diverged or was lost. A lost volume no longer looks lost once
   // this deploy has recreated it, so check whether the operator accepted its loss instead.
-  const startsOver = (each: KnownVolume) =>
-    each.hasDiverged || isConsentGiven(site, buildVolumeConsent(site, 'volume-lost', each).token)
+  const startsOver = (each: KnownVolume) => each.hasDiverged || isLossAccepted(site, each)
   return next.map(use => {
     const same = volumes.filter(({ name }) => name === use.name)
     const kept =
@@ -208,9 +207,7 @@ function* checkExistingVolumes(
         .map(other => ({
           volume: other.name,
           on: other.host,
-          isOlder: volumes.some(
-            old => !old.isCurrent && isSameVolume(old, other) && !isUnusedVolumeGone(site, old),
-          ),
+          isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
         }))
       const sameServiceUsers = use.users.filter(user => user.service === service)
       // No data is lost if services merely exchange volumes, for example when two services swap names.
@@ -233,7 +230,7 @@ function* checkExistingVolumes(
         hasFiles === false && coversWrittenFiles(nextUser?.paths ?? [], service, agent)
       if (isAbandoned && isLost)
         yield {
-          ...buildVolumeConsent(site, 'volume-lost', volume),
+          ...buildLossConsent(site, volume, false),
           allLost: listLostVolumes(site),
           hasFiles: false,
         }
@@ -299,7 +296,6 @@ function* checkVolumeHasNewestData(
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
-  const hasFiles = agent?.found[name]?.hasFiles
   const isSubstitute = earlierRefusals.some(
     refusal =>
       refusal.code === 'volume-left' &&
@@ -310,26 +306,21 @@ function* checkVolumeHasNewestData(
     const returns =
       name === DATA_DIR &&
       users.some(user => user.paths.some(path => !paths.some(kept => isWithin(kept, path))))
+    const hasFiles = agent?.found[name]?.hasFiles === true
     if (hasHostLostVolume(agent, known))
-      yield {
-        ...buildVolumeConsent(site, 'volume-lost', known),
-        allLost: listLostVolumes(site),
-        hasFiles: hasFiles === true,
-      }
+      yield { ...buildLossConsent(site, known, hasFiles), allLost: listLostVolumes(site), hasFiles }
     else if (returns && intent.kind === 'rollback' && !isSubstitute)
       yield { ...buildVolumeConsent(site, 'volume-older', known) }
     return
   }
-  const isGone = known !== undefined && isUnusedVolumeGone(site, known)
-  if (isGone)
-    yield { ...buildVolumeConsent(site, 'unused-volume-gone', known), hasFiles: hasFiles === true }
-  if (isSubstitute) return
+  const unused = findUnusedVolumeRefusal(site, use, next)
+  // If this volume replaces another one, the refusal about that one already calls this one outdated.
+  const isRepeated = isSubstitute && unused?.code === 'volume-older' && !unused.isReplaced
+  if (unused && !isRepeated) yield unused
+  if (isSubstitute || unused?.code === 'volume-older') return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
-  if (known && !isGone && hasFiles !== false && !isFilledByBuild(site, use))
-    yield { ...buildVolumeConsent(site, 'volume-older', known) }
-  else if (only && others.length === 0)
-    yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
+  if (only && others.length === 0) yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
   else if (
     same.length === 0 &&
     !name.startsWith('/') &&
@@ -343,18 +334,30 @@ function* checkVolumeHasNewestData(
 }
 
 /**
- * Returns true if a host has lost a volume that an earlier deploy stopped using. The volume may have
- * been deleted on purpose, but it looks the same if its disk isn't mounted.
+ * Returns the refusal for a volume that an earlier deploy stopped using, or undefined if there is no
+ * such volume. Using the volume again always needs the operator's consent, because an intact volume is
+ * outdated, and a deleted one looks the same as one whose disk isn't mounted.
  */
-function isUnusedVolumeGone(
-  site: Pick<Site, 'intent' | 'members' | 'history'>,
-  volume: KnownVolume,
-): boolean {
-  const agent = site.members.find(({ label }) => label === volume.host)?.agent
-  // Once the operator has accepted the loss, the deploy recreates the volume, so it no longer looks
-  // lost when the remaining steps are planned.
-  const { token } = buildVolumeConsent(site, 'unused-volume-gone', volume)
-  return hasHostLostVolume(agent, volume) || isConsentGiven(site, token)
+function findUnusedVolumeRefusal(
+  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
+  use: VolumeUse,
+  next: readonly VolumeUse[],
+): VolumeRefusal | undefined {
+  const copies = site.volumes.filter(({ name }) => name === use.name)
+  const known = copies.find(({ host }) => host === use.host)
+  if (known === undefined) {
+    const [latest] = copies
+    const isAnyUsed = copies.some(copy => copy.isCurrent || next.some(each => isSameVolume(each, copy)))
+    if (latest === undefined || isAnyUsed) return undefined
+    return { ...buildVolumeConsent(site, 'unused-volume-elsewhere', latest, use.host), to: use.host }
+  }
+  const agent = site.members.find(({ label }) => label === use.host)?.agent
+  if (agent?.found[use.name]?.hasFiles === false || isFilledByBuild(site, use))
+    return buildVolumeConsent(site, 'unused-volume-empty', known)
+  return {
+    ...buildVolumeConsent(site, 'volume-older', known),
+    isReplaced: hasHostLostVolume(agent, known),
+  }
 }
 
 /**

@@ -404,33 +404,88 @@ test("accepting the loss of a volume doesn't allow a later deploy to leave the n
   )
 })
 
-test('a removed database only comes back without its data after confirmation, in a deploy or a rollback', {
-  tags: 'slow',
-}, async () => {
-  const { deploy, muster } = application('diary')
-  const disk = `${fleet.tier.directory}/disk`
-  const rows = () => readFileSync(`${disk}/pg/rows`, 'utf8')
+/** Deploys a worker and a database that stores its data on a separate disk, and writes a row. */
+async function deployWithDisk(name: string) {
+  const { deploy, muster } = application(name)
+  const disk = `${fleet.tier.directory}/${name}-disk`
   const jobs = { command: 'sleep 600', ...onSecond() }
   const db = { image: 'pg:1', port: 80, volumes: [`${disk}/pg:${PGDATA}`], ...onSecond() }
   await deploy({ jobs, db })
   sh(`echo written >>${disk}/pg/rows`)
+  return {
+    deploy,
+    muster,
+    jobs,
+    db,
+    readRows: () => sh(`cat ${disk}/pg/rows 2>/dev/null; :`),
+    /** Leaves an empty mount point, as unmounting the disk would. */
+    unmount: () => sh(`mv ${disk} ${disk}.unmounted && mkdir ${disk}`),
+    mount: () => sh(`rm -r ${disk} && mv ${disk}.unmounted ${disk}`),
+    copyToNewDisk: () => sh(`mv ${disk} ${disk}.old && cp -a ${disk}.old ${disk}`),
+  }
+}
+
+test('a removed database only comes back without its data after confirmation, in a deploy or a rollback', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, muster, jobs, db, readRows, unmount, mount } = await deployWithDisk('diary')
   await deploy({ jobs }, 0, ACCEPT)
 
-  // Unmounting a disk has the same effect: it leaves an empty mount point.
-  sh(`mv ${disk} ${disk}.unmounted && mkdir ${disk}`)
+  unmount()
   expect(await muster(2, 'rollback')).toContain('mount that disk')
-  expect(await deploy({ jobs, db }, 2)).toContain('mount that disk')
-  expect(sh(`ls -A ${disk}`)).toBe('')
+  const startEmpty = acceptOptionsIn(await deploy({ jobs, db }, 2))
+  expect(readRows()).toBe('')
 
-  sh(`rmdir ${disk} && mv ${disk}.unmounted ${disk}`)
-  expect(await deploy({ jobs, db }, 2)).toContain('data that an earlier deploy left')
+  mount()
+  expect(await deploy({ jobs, db }, 2, ...startEmpty)).toContain('data that an earlier deploy left')
   await deploy({ jobs, db }, 0, ACCEPT)
-  expect(rows()).toContain('written')
+  expect(readRows()).toContain('written')
+})
 
+test('consent to start a removed database empty expires, even if its deploy failed after recreating the volume', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, jobs, db, readRows, unmount } = await deployWithDisk('atlas')
   await deploy({ jobs }, 0, ACCEPT)
-  sh(`rm -r ${disk}/pg`)
-  await deploy({ jobs, db }, 0, ...acceptOptionsIn(await deploy({ jobs, db }, 2)))
-  expect(rows()).toBe('start 1\n')
+  unmount()
+  await deploy({ jobs, db: { ...db, command: 'false' } }, 1, ACCEPT)
+  fleet.commit('atlas', 'v2')
+  await deploy({ jobs })
+
+  const services = { jobs: { ...jobs, build: 'true' }, db }
+  const refusal = await deploy(services, 2)
+  expect(refusal).toContain('EMPTY')
+  await deploy(services, 0, ...acceptOptionsIn(refusal))
+  expect(readRows()).toMatch(/^start 1\n/)
+  expect(readRows()).not.toContain('written')
+})
+
+test('a removed database that was copied to a new disk comes back in a deploy with a build', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, jobs, db, readRows, copyToNewDisk } = await deployWithDisk('index')
+  await deploy({ jobs }, 0, ACCEPT)
+  copyToNewDisk()
+
+  const services = { jobs: { ...jobs, build: 'true' }, db }
+  const refusal = await deploy(services, 2)
+  expect(refusal).toContain('of unknown age')
+  await deploy(services, 0, ...acceptOptionsIn(refusal))
+  expect(readRows()).toContain('written')
+})
+
+test("consent to use the files in a lost volume's place does not start the database empty", {
+  tags: 'slow',
+}, async () => {
+  const { deploy, jobs, db, readRows, copyToNewDisk, unmount, mount } = await deployWithDisk('vault')
+  copyToNewDisk()
+  const useFiles = acceptOptionsIn(await deploy({ jobs, db }, 2))
+
+  unmount()
+  expect(await deploy({ jobs, db }, 2, ...useFiles)).toContain('To start EMPTY')
+  mount()
+  await deploy({ jobs, db }, 0, ...useFiles)
+  expect(readRows()).toContain('written')
 })
 
 test("correcting a volume's path keeps the data that its server held only in memory, and a backup pauses that server", async () => {
