@@ -3,7 +3,7 @@
  * application has a web service, a worker and two domains.
  */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, readFileSync, writeFileSync } from 'node:fs'
+import { chmodSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -125,7 +125,8 @@ async function crash(fleet: DeployTier, name: string): Promise<number> {
   await eventually(isInTraffic, Boolean)
   const { services } = await fleet.agent(2).status()
   const inner = services.find(service => service.pool === pool && service.state === 'ready')?.pid
-  const pid = outerPid(fleet, 2, inner)
+  if (inner === undefined) throw new Error(`${name} has no ready replica on host-2`)
+  const pid = fleet.machines.processes(2).outerPid(inner)
   const startMs = Date.now()
   process.kill(pid, 'SIGKILL')
   // Read the time from the receipt, because polling would slow the agent down, especially with many
@@ -186,14 +187,7 @@ function bodyOf({ tier }: DeployTier, name: string): Promise<string> {
 }
 
 export async function agentPid(fleet: DeployTier, host: number): Promise<number> {
-  return outerPid(fleet, host, (await fleet.agent(host).status()).pid)
-}
-
-/** Translates a PID in a host's PID namespace to the PID in the benchmark's namespace. */
-function outerPid(fleet: DeployTier, host: number, inner: number | undefined): number {
-  const isIt = (pid: string) =>
-    new RegExp(`^NSpid:.*\\s${inner}$`, 'm').test(readFileSync(`/proc/${pid}/status`, 'utf8'))
-  return Number(fleet.machines.processes(host).outerPids().find(isIt))
+  return fleet.machines.processes(host).outerPid((await fleet.agent(host).status()).pid)
 }
 
 export async function severalAtOnce(

@@ -1,5 +1,6 @@
 /** Reads the CPU time and the memory of processes from `/proc`. */
 import { readdirSync, readFileSync } from 'node:fs'
+import { tryProcAccess } from '../src/base/tools/index.ts'
 
 /**
  * Returns the CPU time of all of a process's threads, in milliseconds. It reads `schedstat`, which is
@@ -7,8 +8,11 @@ import { readdirSync, readFileSync } from 'node:fs'
  */
 export function cpuMs(pid: number): number {
   const threads = readdirSync(`/proc/${pid}/task`)
+  // A thread may exit after it was listed.
   const ns = threads.map(id =>
-    Number(readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8').split(' ')[0]),
+    tryProcAccess(0, () =>
+      Number(readFileSync(`/proc/${pid}/task/${id}/schedstat`, 'utf8').split(' ')[0]),
+    ),
   )
   return ns.reduce((sum, threadNs) => sum + threadNs, 0) / 1e6
 }

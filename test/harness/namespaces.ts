@@ -6,7 +6,7 @@ import { type ChildProcess, execFile, spawn, spawnSync } from 'node:child_proces
 import { once } from 'node:events'
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
 import { promisify } from 'node:util'
-import { systemClock } from '../../src/base/tools/index.ts'
+import { systemClock, tryProcAccess } from '../../src/base/tools/index.ts'
 import { killMarkedProcesses, DEMO_MARKER_ENV } from '../../src/sandbox/drivers/leftovers.ts'
 import { programPath } from './programs.ts'
 
@@ -134,6 +134,19 @@ export class Namespace implements AsyncDisposable {
         return false // The process has exited.
       }
     })
+  }
+
+  /**
+   * Translates a PID inside the namespace to the same process's PID outside it.
+   * @throws if the namespace has no such process
+   */
+  outerPid(innerPid: number): number {
+    const pattern = new RegExp(`^NSpid:.*\\s${innerPid}$`, 'm')
+    const pid = this.outerPids().find(candidate =>
+      pattern.test(tryProcAccess('', () => readFileSync(`/proc/${candidate}/status`, 'utf8'))),
+    )
+    if (pid === undefined) throw new Error(`the namespace has no process with PID ${innerPid}`)
+    return Number(pid)
   }
 
   /** Lists all processes, including those in containers. */
