@@ -12,7 +12,7 @@
 #   ENV MUSTER_USER=nobody
 #   CMD ["node", "/app/server.js"]
 #
-# To add the agent to another image with glibc, such as node:24-slim or python:3-slim, copy the lines of the `agent`
+# To add the agent to another image with glibc, such as node:26-slim or python:3-slim, copy the lines of the `agent`
 # stage below, starting at COPY, and replace `--from=build` with `--from=muster`.
 
 # This stage removes the examples, so that editing the lab's files doesn't rebuild the agent.
@@ -20,21 +20,23 @@ FROM debian:bookworm-slim AS source
 COPY . /source
 RUN rm -rf /source/examples
 
-# Node 25 and newer also need the package libatomic1, which debian:bookworm-slim does not have.
-FROM node:24-bookworm-slim AS build
-RUN apt-get update && apt-get install -y --no-install-recommends binutils tini
+FROM node:26-bookworm-slim AS build
+RUN apt-get update && apt-get install -y --no-install-recommends binutils patchelf tini
 WORKDIR /build
 COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY --from=source /source .
 RUN node scripts/build.mjs
 # Collect everything that the agent needs in one directory. Stripping the debug symbols makes Node 18 MB smaller. tini
-# is statically linked so that it also runs in images with an older glibc.
+# is statically linked so that it also runs in images with an older glibc. Node needs libatomic, which most slim images
+# don't have, so it gets its own copy.
 WORKDIR /usr/lib/muster
-RUN mkdir bin \
+RUN mkdir bin lib \
   && strip /usr/local/bin/node -o bin/node \
+  && cp /usr/lib/*/libatomic.so.1 lib \
+  && patchelf --set-rpath /usr/lib/muster/lib bin/node \
   && cp /usr/bin/tini-static bin/tini \
-  && cat /usr/local/LICENSE /usr/share/doc/tini/copyright >licenses.txt \
+  && cat /usr/local/LICENSE /usr/share/doc/tini/copyright /usr/share/doc/libatomic1/copyright >licenses.txt \
   && cp -r /build/dist /build/package.json . \
   && sed '1s|.*|#!/usr/lib/muster/bin/node --|' /build/bin/muster >bin/muster \
   && chmod 755 bin/muster

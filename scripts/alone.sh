@@ -7,10 +7,6 @@
 # prints a warning and runs the command directly.
 set -u
 
-# If NODE_EXTRA_CA_CERTS is set, Node 20 reads all CA certificates whenever it starts, which nearly doubles its startup
-# time.
-unset NODE_EXTRA_CA_CERTS
-
 alone='-p -f -m -n --kill-child=KILL --mount-proc'
 [ "$(id -u)" = 0 ] || alone="-U -r $alone"
 

@@ -26,7 +26,7 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => p
 
 /**
  * The built-in modules that are loaded with `getBuiltinModule` instead of `import`. An `import` reads
- * all of a module's properties, which makes Node 24 load fetch, WebSocket and all CA certificates. That
+ * all of a module's properties, which makes Node load fetch, WebSocket and all CA certificates. That
  * costs each process 7 MiB and 0.1 s.
  */
 const COSTLY = ['node:crypto', 'node:http', 'node:https', 'node:tls']
@@ -137,7 +137,7 @@ const bundle = await rolldown({
   input,
   platform: 'node',
   plugins: [withoutGetters, inAscii],
-  transform: { target: 'node20' },
+  transform: { target: 'node26' },
   logLevel: 'warn',
 })
 // Keep the names for stack traces. Removing whitespace and comments saves an agent 0.7 MiB.

@@ -1,7 +1,7 @@
 // node scripts/package.mjs [DIRECTORY [ARCH…]]        (npm run package)
 //
 // Creates these files in DIRECTORY (default: dist-packages), for each ARCH (default: amd64 and arm64):
-//   muster-VERSION.tgz             needs Node 20.19 or newer: npm install -g FILE, or unpack it
+//   muster-VERSION.tgz             needs Node 26 or newer: npm install -g FILE, or unpack it
 //   muster_VERSION_ARCH.deb        includes Node, for Debian 12 and newer: apt install ./FILE
 //   muster_VERSION_ARCH.cdx.json   lists the third-party software in the Debian package (a CycloneDX SBOM)
 // The Debian package installs the tarball's files in /usr/lib/muster. Its other files come from

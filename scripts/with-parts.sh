@@ -32,9 +32,9 @@ is_for() {
 # --- node ----------------------------------------------------------------------------------------------------------
 
 need_node() {
-  command -v node >/dev/null || { say "needs Node 20.19 or newer, which is not in PATH"; exit 1; }
-  node -e 'const [a, b] = process.versions.node.split("."); process.exit(a > 20 || (a == 20 && b >= 19) ? 0 : 1)' || {
-    say "needs Node 20.19 or newer; this is $(node --version)"
+  command -v node >/dev/null || { say "needs Node 26 or newer, which is not in PATH"; exit 1; }
+  node -e 'process.exit(parseInt(process.versions.node) >= 26 ? 0 : 1)' || {
+    say "needs Node 26 or newer; this is $(node --version)"
     exit 1
   }
 }

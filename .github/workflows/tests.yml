@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - run: CI=false npm test
 
   audit:
@@ -36,7 +36,7 @@ jobs:
       - uses: actions/checkout@v5
       - uses: actions/setup-node@v5
         with:
-          node-version: 20
+          node-version: 26
       - run: npm ci
       - run: npm run audit
 
@@ -46,7 +46,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init --cpuset-cpus 0,1 # the ratios were recorded on two cores
     steps:
       - uses: actions/checkout@v5
@@ -59,14 +59,10 @@ jobs:
       fail-fast: false
       matrix:
         suite: ${{ fromJSON(contains(fromJSON('["push", "pull_request"]'), github.event_name) && '["test", "test:system"]' || '["test", "test:system", "test:slow -- --shard=1/2", "test:slow -- --shard=2/2"]') }}
-        node: ["20.19", packaged] # the oldest that Muster supports, and that of packaging/node.json
-        exclude:
-          - { suite: "test:slow -- --shard=1/2", node: "20.19" }
-          - { suite: "test:slow -- --shard=2/2", node: "20.19" }
     runs-on: ubuntu-24.04
     timeout-minutes: 300
     container:
-      image: node:20-bookworm
+      image: node:26-bookworm
       options: --privileged --init
       volumes:
         - /var/tmp # Docker cannot keep its layers on the container's own file system
@@ -75,11 +71,7 @@ jobs:
         with:
           fetch-depth: 0 # the upgrade test builds the newest tag
       - id: node
-        run: |
-          [ "$WANTED" != packaged ] || WANTED=$(node -p 'require("./packaging/node.json").version')
-          echo "version=$WANTED" >>"$GITHUB_OUTPUT"
-        env:
-          WANTED: ${{ matrix.node }}
+        run: echo "version=$(node -p 'require("./packaging/node.json").version')" >>"$GITHUB_OUTPUT"
       - uses: actions/setup-node@v5
         with:
           node-version: ${{ steps.node.outputs.version }}

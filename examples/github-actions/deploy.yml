@@ -10,7 +10,7 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - uses: actions/setup-node@v4
-        with: { node-version: 24 }
+        with: { node-version: 26 }
       - run: npm install -g "$TARBALL"
         env:
           TARBALL: ${{ vars.MUSTER_TARBALL }} # the address of muster-0.1.0.tgz, which `npm run package` makes

@@ -132,7 +132,7 @@ CMD ["node", "/app"]'
 printf 'FROM muster\n%s\n' "$application" >"$files/application/Dockerfile"
 printf 'FROM muster-small\n%s\n' "$application" >"$files/application/small"
 { # add the agent to an image that already has its own Node.js
-  echo 'FROM node:24-bookworm-slim'
+  echo 'FROM node:26-bookworm-slim'
   sed -n '/^COPY --from=build/,/^$/{s/=build/=muster/;p}' Dockerfile
   echo "$application"
 } >"$files/application/on-node"

@@ -55,8 +55,7 @@ const FILES = process.env['SITE_FILES'] ?? ''
 const HOSTS = ['lb-1', 'web-1']
 const APT = 'apt-get install -qq -y --no-install-recommends'
 const LOCK = 'npm install --package-lock-only --ignore-scripts'
-/** The project generators need a newer Node.js than Muster does. */
-const NPX = 'npx --yes -p node@24 -p'
+const NPX = 'npx --yes -p'
 const TOOLS = join(FILES, 'tools/bin')
 const PYTHON = `--quiet --python ${TOOLS}/python3`
 /**

@@ -23,7 +23,7 @@ sh test/package/deploy/make-image.sh postgresql |
 laptop 'cat >muster.yaml' <<'END'
 name: shop
 hosts: [lb-1]
-runtimes: { node: "20" }
+runtimes: { node: "26" }
 packages: [postgresql-client]
 services:
   web:

@@ -87,7 +87,7 @@ make_debian() {
   tar -C "$root" -c . | docker import -c 'CMD ["bash"]' - debian:bookworm-slim >/dev/null
 }
 
-# Builds node:24-bookworm-slim, with this machine's npm and its registry settings.
+# Builds node:26-bookworm-slim, with this machine's npm and its registry settings.
 make_node() {
   local=$files/node/usr/local
   mkdir -p "$local/bin" "$local/lib/node_modules" "$local/etc"
@@ -105,8 +105,9 @@ make_node() {
     cp "$authorities" "$local/etc/authorities.crt"
     echo cafile=/usr/local/etc/authorities.crt >>"$local/etc/npmrc"
   fi
-  printf 'FROM debian:bookworm-slim\nCOPY usr /usr\n' >"$files/node/Dockerfile"
-  build node:24-bookworm-slim "$files/node"
+  printf 'FROM debian:bookworm-slim\nRUN %s\nCOPY usr /usr\n' \
+    'apt-get update && apt-get install -y libatomic1 && rm -rf /var/lib/apt/lists/*' >"$files/node/Dockerfile"
+  build node:26-bookworm-slim "$files/node"
 }
 
 # Builds the images `muster` and `muster-haproxy` from $files/clone, a copy of this repository.

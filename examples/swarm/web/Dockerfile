@@ -1,5 +1,5 @@
 # The application needs nothing of Muster.
-FROM node:24-bookworm-slim
+FROM node:26-bookworm-slim
 COPY app.js /app/
 USER nobody
 CMD ["node", "/app/app.js"]

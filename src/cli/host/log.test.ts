@@ -5,7 +5,7 @@ import { createLog } from './log.ts'
 function logged(format: 'text' | 'json') {
   const out = new PassThrough()
   const log = createLog({ level: 'info', format }, out)
-  return { log, printed: () => String(out.read() ?? '') }
+  return { log, printed: () => String(out.read(out.readableLength) ?? '') }
 }
 
 test('the log keeps recent lines of all levels in Serf’s format, regardless of the printed level and format', () => {

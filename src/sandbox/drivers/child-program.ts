@@ -57,11 +57,8 @@ export function findProgram(name: string): string {
   return found
 }
 
-/**
- * Returns this process's environment without the variables that configure an agent. Also omits
- * `NODE_EXTRA_CA_CERTS`, because it nearly doubles the startup time of Node 20.
- */
+/** Returns this process's environment without the variables that configure an agent. */
 function buildChildEnvironment(): NodeJS.ProcessEnv {
-  const isDropped = (name: string) => /^(MUSTER|SERF)_|^NODE_EXTRA_CA_CERTS$/.test(name)
+  const isDropped = (name: string) => /^(MUSTER|SERF)_/.test(name)
   return Object.fromEntries(Object.entries(process.env).filter(([name]) => !isDropped(name)))
 }

@@ -15,7 +15,7 @@ test('the process that listens on a port is found, and no process is found after
   await once(server, 'listening')
   const { port } = server.address() as AddressInfo
   for (const ip of ['127.0.0.1', '0.0.0.0'])
-    expect(describePortHolder({ ip, port })).toMatch(new RegExp(`\\(pid ${process.pid}\\)$`))
+    expect(describePortHolder({ ip, port })).toBe(`node (pid ${process.pid})`)
   expect(describePortHolder({ ip: '127.0.0.2', port })).toBeUndefined()
   expect(findListeningPorts(process.pid)).toContain(port)
   server.close()

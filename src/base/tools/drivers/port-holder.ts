@@ -223,12 +223,12 @@ export function areBindIpsConflicting(a: string, b: string): boolean {
 }
 
 /**
- * Returns the name of a process. Node 24 processes have the unhelpful name `MainThread`, which is
- * reported as `node`.
+ * Returns the name of a process. Node renames its processes to `node-MainThread`, or to `MainThread` in
+ * Node 24. Both are reported as `node`.
  */
 export function processName(pid: number): string {
   const name = readText(`/proc/${pid}/comm`).trim()
-  return name === 'MainThread' ? 'node' : name
+  return name === 'node-MainThread' || name === 'MainThread' ? 'node' : name
 }
 
 function readText(path: string): string {

@@ -9,6 +9,7 @@ import {
 } from 'node:fs'
 import { randomBytes } from 'node:crypto'
 import { PassThrough } from 'node:stream'
+import { buffer } from 'node:stream/consumers'
 import { gzipSync } from 'node:zlib'
 import { afterEach, expect, test } from 'vitest'
 import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
@@ -114,7 +115,7 @@ test("messages with raw bytes are read correctly wherever the stream is split, e
   const whole = new PassThrough()
   whole.write('Welcome\nno end of line')
   for (const message of messages) writeMessage(whole, message)
-  const bytes = whole.read() as Buffer
+  const bytes = await buffer(whole.end())
   for (let cut = 1; cut < bytes.length; cut++) {
     const stream = new PassThrough({ objectMode: true })
     stream.write(bytes.subarray(0, cut))

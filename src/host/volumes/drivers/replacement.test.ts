@@ -65,7 +65,7 @@ beforeAll(async () => {
   await build({
     input: `${findInstallDirectory()}/test/support/drivers/replace-volumes.ts`,
     platform: 'node',
-    transform: { target: 'node20' },
+    transform: { target: 'node26' },
     output: { file: `${fixtures}/replace.mjs` },
   })
 })
@@ -107,7 +107,7 @@ async function killAfterEachStep(scenario: Scenario, only = /./): Promise<void> 
   const chosen = [...steps.entries()].filter(([, step]) => only.test(step))
   expect(chosen.length).toBeGreaterThan(3)
   const work = async () => {
-    for (let next; (next = chosen.shift()); ) {
+    for (let next; (next = chosen.shift());) {
       const { wasPending } = await killAndRecover(scenario, next[0] + 1, false)
       if (wasPending) await killAndRecover(scenario, next[0] + 1, true)
     }
