@@ -94,7 +94,10 @@ export class MeasuredCluster extends Tier {
         250,
         WHOLE_MS / WHOLE_TRIES,
       )
-      if (i === WHOLE_TRIES) return void (await found)
+      if (i === WHOLE_TRIES) {
+        await found
+        return
+      }
       const lacking = await found.catch(() => this.#lacking(size))
       if (lacking.length === 0) return
       for (const host of lacking) await this.join(host)

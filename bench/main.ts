@@ -170,8 +170,9 @@ async function measure(directory: string, { tables, each, minutes }: Options): P
       minutes,
       ratio: (title, value) => void (ratios[title] = Number(value.toPrecision(3))),
       note: text => console.error(`[${performance.now().toFixed(0).padStart(7)} ms] ${name}: ${text}`),
-      each: (title, values) =>
-        void (each && console.log(`${title}: ${JSON.stringify(values, rounded)}`)),
+      each: (title, values) => {
+        if (each) console.log(`${title}: ${JSON.stringify(values, rounded)}`)
+      },
     })
   }
   return ratios

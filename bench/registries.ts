@@ -156,7 +156,7 @@ async function list({ tier, consul, nomad }: Rig, registry: Registry, host: numb
     },
   ]
   const running = nomad.run({ name: `new-${host}`, group: { Services, Tasks } })
-  for (let index = '1'; ; ) {
+  for (let index = '1'; ;) {
     const response = await fetch(`http://${nomad.address}/v1/service/new?index=${index}&wait=30s`)
     const atMs = performance.now()
     if ((await response.text()).includes(`"${service.Address}"`)) return running.then(() => atMs)

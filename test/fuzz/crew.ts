@@ -106,7 +106,7 @@ export class CrewMember {
       resourceLimits: { maxOldGenerationSizeMb: HEAP_MIB_MAX },
     })
     this.#worker = worker
-    for (let said: unknown; said !== READY; ) [said] = await once(worker, 'message')
+    for (let said: unknown; said !== READY;) [said] = await once(worker, 'message')
     return worker
   }
 }

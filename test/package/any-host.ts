@@ -476,9 +476,9 @@ async function restore(): Promise<void> {
       'psql "$DATABASE_URL" -Atc "$0"',
       sql,
     ])
-  const captured = await capture(
-    async () => void (await query("create table orders as select 'a red bicycle' as item")),
-  )
+  const captured = await capture(async () => {
+    await query("create table orders as select 'a red bicycle' as item")
+  })
   assert.doesNotMatch(captured, /bicycle|orders/)
   assert.match(
     await type('shop', ['run', 'client', '--', 'psql', '-h', 'db', '-c', 'table orders']),

@@ -86,7 +86,7 @@ async function visitDuring(command: string, version: string): Promise<void> {
   let isOver = false
   const visit = async () => {
     await using page = await openWindow(count)
-    for (let isLast = false; !isLast; ) {
+    for (let isLast = false; !isLast;) {
       isLast = isOver
       await page.goto(`https://${DOMAIN}/`)
       assert.deepEqual([...faults], [])

@@ -94,7 +94,9 @@ export class SimulatedMember {
 
   leave(): void {
     if (this.serf === undefined) return this.#perform(this.swim.leave(this.#nowMs))
-    const leaveCluster = () => void (this.#isStopped || this.#perform(this.swim.leave(this.#nowMs)))
+    const leaveCluster = () => {
+      if (!this.#isStopped) this.#perform(this.swim.leave(this.#nowMs))
+    }
     this.serf.leave(leaveCluster)
     this.#world.clock.after(LEAVE_TIMEOUT_MS, leaveCluster)
   }

@@ -22,7 +22,9 @@ registryConformance('consul', async tier => {
   const consul = await Consul.start(tier)
   const list = (number: number) =>
     register(consul, tier.ports.web, { ID: `web-${number}`, Address: tier.ip(number) })
-  const put = async (path: string) => void (await consul.api('PUT', `agent/service/${path}`))
+  const put = async (path: string) => {
+    await consul.api('PUT', `agent/service/${path}`)
+  }
   return {
     from: { consul: 'web' },
     providers: { consul: { address: consul.address } },

@@ -42,7 +42,9 @@ registryConformance('nomad', async tier => {
       await nomad.run({ name: `web-${number}`, version: `web-${number}`, host: number })
       return `${tier.ip(number)}:${tier.ports.web}`
     },
-    remove: async number => void (await nomad.api('DELETE', `job/web-${number}`)),
+    remove: async number => {
+      await nomad.api('DELETE', `job/web-${number}`)
+    },
     stop: () => Promise.resolve(), // Nomad stops the server itself
     kill: () => nomad.kill(),
     startEmpty: () => nomad.startEmpty(),

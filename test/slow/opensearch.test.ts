@@ -17,7 +17,9 @@ beforeAll(async () => {
   serverTier = await Tier.open()
   server = await OpenSearch.start(serverTier)
 })
-beforeEach(async () => void (await server.api('DELETE', INDICES)))
+beforeEach(async () => {
+  await server.api('DELETE', INDICES)
+})
 afterAll(() => serverTier[Symbol.asyncDispose]())
 
 async function sinkOf(agent: TierAgent) {

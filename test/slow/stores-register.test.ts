@@ -60,11 +60,9 @@ async function startZooKeeper(tier: Tier): Promise<Store> {
     },
     value: async name =>
       JSON.parse(/^\{.*/m.exec(await server.cli(`get /services/web/${name}`))?.[0] ?? ''),
-    protect: async () =>
-      void (await server.cli(
-        'addauth digest muster:sesame',
-        'create /services x auth::cdr,world:anyone:r',
-      )),
+    protect: async () => {
+      await server.cli('addauth digest muster:sesame', 'create /services x auth::cdr,world:anyone:r')
+    },
   }
 }
 

@@ -141,7 +141,9 @@ async function openRig(swarm: Swarm, tier: Tier): Promise<RegistryRig> {
       return address as string
     },
     // The worker already has its maximum number of replicas, so no other task replaces the drained one.
-    remove: async () => void (await swarm.docker(`node update --availability=drain ${manager}`)),
+    remove: async () => {
+      await swarm.docker(`node update --availability=drain ${manager}`)
+    },
     stop: async () => undefined,
     kill: () => swarm.engines.kill(MANAGER),
     startEmpty: () => swarm.startEmpty(),

@@ -28,7 +28,9 @@ function follow(scope: Scope, zookeeper: PoolContext['settings']['zookeeper'], p
 
 registryConformance('zookeeper', async tier => {
   const zookeeper = await ZooKeeper.start(tier)
-  const cli = async (...lines: string[]) => void (await zookeeper.cli(...lines))
+  const cli = async (...lines: string[]) => {
+    await zookeeper.cli(...lines)
+  }
   const node = (number: number, enabled: boolean) =>
     `/web/web-${number} ${JSON.stringify({ address: tier.ip(number), port: tier.ports.web, enabled })}`
   const list = (number: number) => cli('create /web', `create ${node(number, true)}`)

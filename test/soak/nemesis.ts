@@ -123,7 +123,7 @@ export class Nemesis {
       while (this.#disturbing.size > 0)
       return await this.#turns.run(command)
     }
-    for (let left: Edit['kind'][] = []; !signal.aborted; ) {
+    for (let left: Edit['kind'][] = []; !signal.aborted;) {
       if (left.length === 0) left = [...EDITS]
       const edit = await begin(() => runEdit(chosen(left, random)))
       if (hasRun(edit)) left = left.filter(kind => kind !== edit.kind)
@@ -161,7 +161,7 @@ export class Nemesis {
    */
   async #disturb(fault: () => Promise<void>): Promise<void> {
     // Another command may become protected during the wait.
-    for (let awaited; awaited !== this.#spared; ) await (awaited = this.#spared)
+    for (let awaited; awaited !== this.#spared;) await (awaited = this.#spared)
     const ended = fault()
     this.#disturbing.add(ended)
     await ended
@@ -240,7 +240,9 @@ export class Nemesis {
   async crashReplicas(): Promise<void> {
     for (const host of this.#site.servers)
       for (const { service, pid } of await host.replicas()) {
-        const crash = async () => void (await host.sh(`kill -USR2 ${pid}; sleep 5; kill -KILL ${pid}`))
+        const crash = async () => {
+          await host.sh(`kill -USR2 ${pid}; sleep 5; kill -KILL ${pid}`)
+        }
         if (service === 'web') await this.#fault('hang', [host], crash, { pid })
       }
   }
@@ -309,7 +311,7 @@ export class Nemesis {
 
 /** Repeatedly runs all the steps in a random order, with pauses of 15 to 60 s between them. */
 async function runLane(steps: readonly Step[], random: Random, signal: AbortSignal): Promise<void> {
-  for (const left: Step[] = []; ; ) {
+  for (const left: Step[] = []; ;) {
     await pause(15_000 + random.below(45_000), undefined, { signal }).catch(() => undefined)
     if (signal.aborted) return
     if (left.length === 0) left.push(...steps)

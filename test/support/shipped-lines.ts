@@ -13,7 +13,7 @@ const LINES = { term: { 'event.dataset': 'muster.service' } }
  */
 export async function untilStored(server: SearchServer, count: number): Promise<void> {
   const ask = () => server.count(INDICES, LINES)
-  for (let stored = 0; stored < count; ) {
+  for (let stored = 0; stored < count;) {
     const before = stored
     stored = await eventually(ask, now => now >= Math.min(count, before + 2_000), 1_000)
   }

@@ -75,7 +75,9 @@ async function serve(
     PORT: String(port),
     TMPDIR: `${folder}/.tmp`,
   })
-  onTestFinished(async () => void (await server.killAndWait('SIGTERM')))
+  onTestFinished(async () => {
+    await server.killAndWait('SIGTERM')
+  })
   const get = (path: string, accept = '*/*') =>
     fetch(`http://127.0.0.1:${port}${path}`, { headers: { accept }, redirect: 'manual' })
   await eventually(() => get('/'), Boolean)

@@ -6,7 +6,7 @@
 import { once } from 'node:events'
 import { writeFileSync } from 'node:fs'
 import { request } from 'node:http'
-import { connect, createServer } from 'node:http2'
+import { connect, createServer, type ServerHttp2Stream } from 'node:http2'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, freshPort } from '../../../test/support/drivers/haproxy-rig.ts'
@@ -91,7 +91,7 @@ test('each POST gets its own server connection, and an early response to an uplo
 test('with protocol h2, a gRPC stream waits for a server, works in both directions, and ends with trailers', async () => {
   const ip = '127.0.21.2'
   const port = freshPort()
-  const grpc = createServer().on('stream', stream => {
+  const grpc = createServer().on('stream', (stream: ServerHttp2Stream) => {
     stream.on('error', () => undefined).respond({ ':status': 200 }, { waitForTrailers: true })
     stream.on('wantTrailers', () => stream.sendTrailers({ 'grpc-status': '0' })).pipe(stream)
   })

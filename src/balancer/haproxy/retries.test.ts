@@ -317,8 +317,10 @@ test.each([
   async (method, scheme) => {
     const pem = readFileSync(certificateIn(temporaryDirectory()))
     const open: ServerResponse[] = []
-    const onRequest: RequestListener = ({ url }, response) =>
-      void (url === '/slow' ? open.push(response) : response.end())
+    const onRequest: RequestListener = ({ url }, response) => {
+      if (url === '/slow') open.push(response)
+      else response.end()
+    }
     const start = async (host: number) => {
       const { server, http } = await web(`127.0.21.${host}`, freshPort(), onRequest)
       if (scheme === 'http') return { server, http }

@@ -160,7 +160,7 @@ export class Metrics {
 
   async #sampleEverySecond(signal: AbortSignal): Promise<void> {
     const { clock } = this.#deps
-    for (let tookMs = 0; ; ) {
+    for (let tookMs = 0; ;) {
       await sleep(clock, Math.max(PAUSE_MS_MIN, 1_000 - tookMs), signal).catch(() => undefined)
       if (signal.aborted) return
       const startMs = clock.nowMs()

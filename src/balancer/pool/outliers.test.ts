@@ -283,7 +283,10 @@ function simulate(site: Site, { rate, balancers: balancerCount, balance, seed }:
     if (isLate) result.late++
     after(Math.min(ms, TIMEOUTS.serverMs) + openMs, () => traffic.open--)
     after(Math.min(ms, TIMEOUTS.serverMs), () => {
-      if (isLate) return void traffic.broken++
+      if (isLate) {
+        traffic.broken++
+        return
+      }
       traffic.responses++
       traffic.errors += Number(isError)
       traffic.meanMs += (ms - traffic.meanMs) / 20

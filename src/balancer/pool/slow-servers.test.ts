@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SlowServers, type SpeedSample, computeScaledWeights } from './slow-servers.ts'
 
@@ -81,12 +81,12 @@ test('a slow server gets its full share back when it is fast again, or when only
   expect(sharesOf(shrunk, 2)).toEqual([1, 1])
 })
 
-test('weights are whole numbers up to 256, and do not change while no server is slow', () => {
+test('weights are whole numbers up to 256, and do not change while no server is slow', async () => {
   const server = fc.record({
     weight: fc.integer({ min: 0, max: 256 }),
     share: fc.constantFrom(1, 1, 0.5, 0.25),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(server, { minLength: 1, maxLength: 20 }), servers => {
       const weights = computeScaledWeights(servers)
       for (const [i, weight] of weights.entries()) {

@@ -1,5 +1,5 @@
 /** Tests the rules that apply to all registries. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { findRefusalReason } from '../pool/index.ts'
 import { expandSearchDomains } from './dns/search.ts'
@@ -22,7 +22,7 @@ const serversOf = (...entries: Entry[]) => toServers(entries, context).servers
 const hosts = (...numbers: number[]) => serversOf(...numbers.map(number => entry(number)))
 const numbersOf = (servers: readonly { ip: string }[]) => servers.map(({ ip }) => Number(ip.slice(7)))
 
-test('every malicious entry either becomes a server that HAProxy accepts or is reported', () => {
+test('every malicious entry either becomes a server that HAProxy accepts or is reported', async () => {
   const hostile = fc.record({
     name: fc.option(fc.string({ unit: 'binary', maxLength: 200 }), { nil: undefined }),
     host: fc.oneof(fc.ipV4(), fc.ipV6(), fc.string({ unit: 'binary' }), fc.constant('fe80::1%eth0')),
@@ -30,7 +30,7 @@ test('every malicious entry either becomes a server that HAProxy accepts or is r
     weight: fc.option(fc.oneof(fc.integer(), fc.double()), { nil: undefined }),
     state: fc.constantFrom('ready', 'draining', 'lost'),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(hostile, entry => {
       const { servers, refused } = toServers([entry], context)
       expect(servers.length + refused.length).toBe(1)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStoredEntry } from './stored-entries.ts'
 
@@ -75,25 +75,25 @@ test.each([
   })
 })
 
-test('fields that have no effect are reported', () => {
+test('fields that have no effect are reported', async () => {
   expect(read({ url: 'http://10.0.0.1/shop', host: 'other', priority: 10 })).toMatchObject({
     ignored: ['field "priority"', 'the path of a URL', 'the second address of an entry'],
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.stringMatching(/^x\w{0,9}$/), fc.jsonValue(), (key, value) => {
       expect(read({ host, [key]: value })).toMatchObject({ ignored: [`field "${key}"`] })
     }),
   )
 })
 
-test('any value results in either an entry or a short one-line error', () => {
+test('any value results in either an entry or a short one-line error', async () => {
   const key = fc.constantFrom(...Object.keys({ ...CURATOR, ...SERVERSET }), 'Addr', '__proto__')
   const value = fc.oneof(
     fc.string({ unit: 'binary-ascii' }),
     fc.json(),
     fc.dictionary(key, fc.jsonValue()),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.string({ unit: 'binary-ascii' }), value, (name, value) => {
       const reading = read(value, { name })
       if ('refused' in reading) expect(reading.refused).toMatch(/^[^\r\n]{1,400}$/)

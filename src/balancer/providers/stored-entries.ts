@@ -12,8 +12,7 @@ import type { Entries, Entry } from './registry.ts'
  * operator configured the wrong key prefix, the value could be another program's secret.
  */
 export type ParsedEntry =
-  | { readonly entry: Entry; readonly ignored: readonly string[] }
-  | { readonly refused: string }
+  { readonly entry: Entry; readonly ignored: readonly string[] } | { readonly refused: string }
 
 const VALUE_BYTES_MAX = 64 * 2 ** 10
 const IGNORED_MAX = 5

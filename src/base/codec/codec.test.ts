@@ -1,5 +1,5 @@
 import { decode as oracleDecode, encode as oracleEncode } from '@msgpack/msgpack'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   asBigUint,
@@ -98,8 +98,8 @@ const value: fc.Arbitrary<MsgpackValue> = fc.letrec<{ value: MsgpackValue }>(tie
   ),
 })).value
 
-test('every value survives encoding and decoding in both dialects', () => {
-  fc.assert(
+test('every value survives encoding and decoding in both dialects', async () => {
+  await fc.assert(
     fc.property(value, dialect, (wanted, chosen) => {
       const bytes = encodeMsgpack(wanted, chosen)
       const found = decodeMsgpack(bytes)
@@ -109,7 +109,7 @@ test('every value survives encoding and decoding in both dialects', () => {
   )
 })
 
-test('the new dialect is compatible with @msgpack/msgpack in both directions', () => {
+test('the new dialect is compatible with @msgpack/msgpack in both directions', async () => {
   const common = fc.letrec<{ value: MsgpackValue }>(tie => ({
     value: fc.oneof(
       { maxDepth: 4 },
@@ -126,7 +126,7 @@ test('the new dialect is compatible with @msgpack/msgpack in both directions', (
       ),
     ),
   })).value
-  fc.assert(
+  await fc.assert(
     fc.property(common, wanted => {
       const ours = encodeMsgpack(wanted, 'new')
       const theirs = oracleEncode(wanted, { sortKeys: false })
@@ -137,8 +137,8 @@ test('the new dialect is compatible with @msgpack/msgpack in both directions', (
   )
 })
 
-test('arbitrary bytes either decode or fail with a CodecError', () => {
-  fc.assert(
+test('arbitrary bytes either decode or fail with a CodecError', async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 200 }), bytes => {
       onlyCodecErrors(() => decodeMsgpack(bytes))
       onlyCodecErrors(() => scanned(bytes))
@@ -148,8 +148,8 @@ test('arbitrary bytes either decode or fail with a CodecError', () => {
   )
 })
 
-test('decoding a truncated value asks for more bytes, but never for more than are missing', () => {
-  fc.assert(
+test('decoding a truncated value asks for more bytes, but never for more than are missing', async () => {
+  await fc.assert(
     fc.property(
       value,
       dialect,
@@ -166,8 +166,8 @@ test('decoding a truncated value asks for more bytes, but never for more than ar
   )
 })
 
-test('a byte stream is split into its values', () => {
-  fc.assert(
+test('a byte stream is split into its values', async () => {
+  await fc.assert(
     fc.property(value, dialect, (wanted, chosen) => {
       const bytes = encodeMsgpack(wanted, chosen)
       expect(scanned(Buffer.concat([bytes, bytes]))).toEqual(bytes)
@@ -209,8 +209,8 @@ test('fields are decoded as in Go: absent and nil fields are zero values, and an
   }
 })
 
-test("names that aren't valid UTF-8 stay distinct, and encode back to the same bytes (PEP 383)", () => {
-  fc.assert(
+test("names that aren't valid UTF-8 stay distinct, and encode back to the same bytes (PEP 383)", async () => {
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 60 }), bytes => {
       const text = textFromBytes(bytes)
       expect([...textToBytes(text)]).toEqual([...bytes])
@@ -220,12 +220,12 @@ test("names that aren't valid UTF-8 stay distinct, and encode back to the same b
   expect(textFromBytes(Buffer.from('\ufffd'))).toBe('\ufffd')
 })
 
-test('any data survives LZW compression and decompression', () => {
+test('any data survives LZW compression and decompression', async () => {
   const bytes = fc.oneof(
     fc.uint8Array({ maxLength: 3000 }),
     fc.array(fc.constantFrom(1, 2, 3), { maxLength: 20_000 }).map(items => Uint8Array.from(items)),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(bytes, wanted => {
       expect(Buffer.compare(lzwDecompress(lzwCompress(wanted), wanted.length), wanted)).toBe(0)
     }),

@@ -11,7 +11,7 @@ export function textFromBytes(bytes: Uint8Array): string {
   const buffer = asBuffer(bytes)
   if (isUtf8(buffer)) return buffer.toString()
   let text = ''
-  for (let position = 0; position < buffer.length; ) {
+  for (let position = 0; position < buffer.length;) {
     const character = characterAt(buffer, position)
     text += character?.toString() ?? String.fromCharCode(0xdc00 + (buffer[position] as number))
     position += character?.length ?? 1

@@ -46,15 +46,7 @@ export type MsgpackValue =
  * Integers beyond ±2^53 are decoded as `bigint`.
  */
 export type Decoded =
-  | null
-  | boolean
-  | number
-  | bigint
-  | Float64
-  | RawValue
-  | Uint8Array
-  | Decoded[]
-  | Map<string, Decoded>
+  null | boolean | number | bigint | Float64 | RawValue | Uint8Array | Decoded[] | Map<string, Decoded>
 
 /** The value of a key in a decoded msgpack map. Undefined if the key is absent. */
 export type Field = Decoded | undefined

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { fitEntryIntoRecords } from './fit-entry.ts'
 import { decodeLine, encodeLine, mayContainText, RECORD_BYTES_MAX, parseRecordHead } from './line.ts'
@@ -10,8 +10,8 @@ const record = (body: object): AnyRecord =>
   ({ index: 7, at: 1_763_726_587_000, kind: 'guard', ...body }) as AnyRecord
 const lineOf = (record: AnyRecord) => encodeLine(record).subarray(0, -1)
 
-test('every record is encoded as one line, and is the same after decoding', () => {
-  fc.assert(
+test('every record is encoded as one line, and is the same after decoding', async () => {
+  await fc.assert(
     fc.property(fc.string({ unit: 'grapheme' }), fc.jsonValue({ maxDepth: 3 }), (what, more) => {
       const parsed = JSON.parse(JSON.stringify(record({ guard: 'g', what, more }))) as AnyRecord
       const line = encodeLine(parsed)
@@ -22,8 +22,8 @@ test('every record is encoded as one line, and is the same after decoding', () =
   )
 })
 
-test('a line with random bytes, a flipped bit or a missing end is rejected', () => {
-  fc.assert(
+test('a line with random bytes, a flipped bit or a missing end is rejected', async () => {
+  await fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 300 }),
       bytes => parseRecordHead(Buffer.from(bytes)) === undefined,
@@ -66,7 +66,7 @@ test('a record that is too long is shortened, and lists the original lengths of 
   expect(fitEntryIntoRecords(entries[0])[0]).toMatchObject({ cut: { what: 200_000 } })
 })
 
-test('a receipt that is split over several records produces the same pools as applying its changes one by one', () => {
+test('a receipt that is split over several records produces the same pools as applying its changes one by one', async () => {
   const change = fc.record({
     pool: fc.constantFrom('web', 'api'),
     server: fc.constantFrom('a', 'b'),
@@ -87,7 +87,7 @@ test('a receipt that is split over several records produces the same pools as ap
     commands: [],
     tookMs: 1,
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { maxLength: 600, size: 'max' }), changes => {
       const bodies = fitEntryIntoRecords({ ...receipt, changes } as EventLogEntry)
       const folded = new Pools({ isComplete: true })
@@ -124,8 +124,8 @@ test('an incomplete snapshot changes nothing', () => {
   expect(pools.list()).toHaveLength(1)
 })
 
-test('records with any structure can be searched and applied without an error', () => {
-  fc.assert(
+test('records with any structure can be searched and applied without an error', async () => {
+  await fc.assert(
     fc.property(fc.jsonValue({ maxDepth: 6 }), fc.string(), (value, what) => {
       const written = {
         ...record({}),

@@ -78,7 +78,7 @@ export async function generateInitialConfig(
   const localMachine = await inspectLocalMachine()
   const askIn = createRoundPrompter()
   const { site, isInUse } = await chooseNameHostsAndDomain(options)
-  for (let round: Round = 'first'; ; ) {
+  for (let round: Round = 'first'; ;) {
     const draft = new DraftConfig(site, {
       ...localMachine,
       ask: askIn(round),

@@ -21,7 +21,7 @@ export async function runNow(socket: string, service: string): Promise<number> {
   let { next: after } = await ask('GET /v1/logs', { service, last: 0 })
   const { startMs } = await ask('POST /internal/run', { service, user: getInvokingUserName() })
   printMessage(printable(`${service} is running on ${node}. Ctrl-C does not stop it`))
-  for (let lastResponseMs = systemClock.nowMs(); ; ) {
+  for (let lastResponseMs = systemClock.nowMs(); ;) {
     try {
       const { state, exitStatus, result } = await ask('GET /internal/run', { service, startMs })
       const page = await ask('GET /v1/logs', { service, after })

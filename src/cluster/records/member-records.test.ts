@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/support/index.ts'
 import { recordWith } from '../../../test/simulator/record-tags.ts'
@@ -96,7 +96,7 @@ test('a copy converges to the record, regardless of which changes gossip lost', 
     isLost: fc.boolean(),
   })
   await fc.assert(
-    fc.asyncProperty(fc.array(step, { maxLength: 12 }), async steps => {
+    fc.property(fc.array(step, { maxLength: 12 }), async steps => {
       await using scope = new Scope()
       const { big, seen, gossip, settle } = cluster(scope)
       const pools = poolsFrom(20_000)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { STATE_LIMITS, type StateEntry } from './entry.ts'
 import { seededRandom } from '../../base/tools/index.ts'
@@ -17,14 +17,14 @@ function entriesOf(count: number, writer: string, value: string | undefined): St
   }))
 }
 
-test('maps converge regardless of the order in which they receive entries, and of duplicates', () => {
+test('maps converge regardless of the order in which they receive entries, and of duplicates', async () => {
   const entry = fc.record({
     key: fc.constantFrom('a', 'b'),
     value: fc.constantFrom('1', '2', undefined),
     stamp: fc.integer({ min: 1, max: 2 }),
     writer: fc.constantFrom('x', 'y'),
   })
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(entry, { minLength: 2 }), entries => {
       const first = new ReplicatedMap()
       const second = new ReplicatedMap()

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   ENDPOINTS_PER_MEMBER_MAX,
@@ -65,14 +65,14 @@ test('up to 32 endpoints are listed one by one, and more as ranges', () => {
   expect(formatPoolTag(draining)).toBe('3000-3099+3100*5!+3101-3199')
 })
 
-test('a load balancer reads the same endpoints that a node announces', () => {
+test('a load balancer reads the same endpoints that a node announces', async () => {
   const endpoint = fc.record({
     port: fc.oneof(fc.integer({ min: 1, max: 65535 }), fc.integer({ min: 65400, max: 65535 })),
     weight: fc.constantFrom(undefined, 0, 256),
     state: fc.constantFrom('ready' as const, 'draining' as const),
   })
   const endpoints = fc.uniqueArray(endpoint, { selector: e => e.port, maxLength: 200, size: 'max' })
-  fc.assert(
+  await fc.assert(
     fc.property(endpoints, announced => {
       const { endpoints, refused } = read({ [poolTag('web')]: formatPoolTag(announced) })
       expect(refused).toEqual([])
@@ -83,12 +83,12 @@ test('a load balancer reads the same endpoints that a node announces', () => {
   )
 })
 
-test('a member never has more than 512 endpoints or any duplicates, whatever its tags say', () => {
+test('a member never has more than 512 endpoints or any duplicates, whatever its tags say', async () => {
   const port = fc.integer({ min: 0, max: 70_000 })
   const range = fc.tuple(port, port).map(([first, last]) => `${first}-${last}`)
   const text = fc.oneof(range, port.map(String), fc.string(), fc.constantFrom('1-65535', '1-400*0!'))
   const value = fc.array(text, { maxLength: 20 }).map(texts => texts.join('+'))
-  fc.assert(
+  await fc.assert(
     fc.property(value, value, (web, api) => {
       const { endpoints } = read({ 'pool.web': web, 'pool.api': api })
       expect(endpoints.length).toBeLessThanOrEqual(ENDPOINTS_PER_MEMBER_MAX)
@@ -101,8 +101,8 @@ test('a member never has more than 512 endpoints or any duplicates, whatever its
   expect(refused).toEqual(['pool web: the member has more than 512 endpoints'])
 })
 
-test('reading random tags never throws', () => {
-  fc.assert(
+test('reading random tags never throws', async () => {
+  await fc.assert(
     fc.property(
       fc.dictionary(fc.string(), fc.string()),
       tags => void read({ ...tags, role: 'backend' }),

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { HOST_REPLICAS_MAX, REPLICAS_MAX } from '../../base/tools/index.ts'
 import { emptyLocalReplicas, UNSCHEDULABLE_REASONS, type LocalReplicas } from './local-replicas.ts'
@@ -33,8 +33,8 @@ const anyLocalReplicas = fc
   })
   .map(local => ({ ...local, max: Math.max(local.min, local.max) }))
 
-test('local replicas are read back from a record unchanged', () => {
-  fc.assert(
+test('local replicas are read back from a record unchanged', async () => {
+  await fc.assert(
     fc.property(anyLocalReplicas, local => {
       expect(getLocalReplicas({ tags: recordTags({ replicas: { web: local } }) }).get('web')).toEqual(
         local,

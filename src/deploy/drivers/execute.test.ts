@@ -1,5 +1,5 @@
 /** Runs the real planner and the real execution loop against hosts that are simulated in memory. */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { labelsOf } from '../plan/facts.ts'
@@ -95,7 +95,7 @@ const RUNS = { numRuns: Number(process.env['RUNS'] ?? 2) }
 test.for(EVENTS)(
   '%s: repeating a command that was interrupted after any step gives the same result, with nothing left to do',
   async event => {
-    const property = fc.asyncProperty(stories, async story => {
+    const property = fc.property(stories, async story => {
       const [start, command] = await prepare(event, story)
       const whole = start.clone()
       await whole.run(command)
@@ -117,7 +117,7 @@ test.for(EVENTS)(
 )
 
 test.for(EVENTS)('%s: a command runs exactly the steps that its dry run shows', async event => {
-  const property = fc.asyncProperty(stories, async story => {
+  const property = fc.property(stories, async story => {
     const [site, command] = await prepare(event, story)
     const { steps, later } = site.plan(command)
     fc.pre(later.every(({ code }) => code === 'release-works'))

@@ -2,7 +2,7 @@
  * Runs random commands whose steps fail at random. In the meantime, a database writes numbered rows,
  * which are compared with a ledger to detect lost data.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type Fault, type ModelCommand, ModelSite } from '../../../test/support/model-site.ts'
 import { DeployRefusedError } from '../plan/sentences.ts'
@@ -255,7 +255,7 @@ async function play(stories: fc.Arbitrary<Event[]>, numRuns: number, examples: E
   const start = new ModelSite('lan', 'lan', 'lan')
   await start.run(commandWith('b', HOSTS))
   const seen = new Set<string>()
-  const property = fc.asyncProperty(stories, async all => {
+  const property = fc.property(stories, async all => {
     const story = new Story(start.clone(), seen)
     for (const event of all) if (!(await story.play(event))) break
   })

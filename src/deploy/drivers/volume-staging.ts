@@ -94,7 +94,7 @@ export async function readArchiveFromHost(
   }
   async function* read(): AsyncGenerator<ArchiveChunk> {
     // Request the next piece before yielding this one, so that the host can prepare it in the meantime.
-    for (let piece = await requestPiece(); piece.payload; ) {
+    for (let piece = await requestPiece(); piece.payload;) {
       const next = requestPiece()
       yield piece
       piece = await next
@@ -142,12 +142,16 @@ async function stageTransfer(
   switch (source.kind) {
     case 'in-place':
     case 'copy':
-    case 'written':
-      return void (await callHost(work, to, 'stage', { volume, source }))
+    case 'written': {
+      await callHost(work, to, 'stage', { volume, source })
+      return
+    }
     case 'files':
     case 'dump':
-      if (source.from === to)
-        return void (await callHost(work, to, 'stage', { volume, source: { kind: 'dump' } }))
+      if (source.from === to) {
+        await callHost(work, to, 'stage', { volume, source: { kind: 'dump' } })
+        return
+      }
       return await send(
         await readArchiveFromHost(work, source.from, {
           volume,
@@ -170,11 +174,13 @@ async function stageTransfer(
           method: source.method,
           isOffsite,
         }
-        if (host === to)
-          return void (await callHost(work, to, 'stage', {
+        if (host === to) {
+          await callHost(work, to, 'stage', {
             volume,
             source: { kind: 'snapshot', ...snapshot },
-          }))
+          })
+          return
+        }
         const archive = await readArchiveFromHost(work, host, {
           volume,
           snapshot,

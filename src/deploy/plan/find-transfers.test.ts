@@ -2,7 +2,7 @@
  * Tests how moves and restores of volumes are planned. In most tests, the database was deployed to host
  * `b`, and hosts `a` and `b` are the load balancers.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import type { Agent } from '../protocol/survey.ts'
@@ -419,7 +419,7 @@ test('whatever a non-balancer host reports, it gets no secret that muster.yaml w
   }
   for (const lie of lies) check([lie], 'debian 12', { version: 2 })
   const systems = fc.constantFrom('debian 12', 'debian 13')
-  fc.assert(fc.property(fc.subarray(lies), systems, fc.constantFrom(...commands), check), {
+  await fc.assert(fc.property(fc.subarray(lies), systems, fc.constantFrom(...commands), check), {
     numRuns: 40,
   })
 })
@@ -532,7 +532,9 @@ test('a command stops if the volume that it has staged no longer needs new conte
   const command = db({ image: 'postgres:15.1' })
   site.host('b').lie = { found: { data: { hasFiles: true, isLost: false, newImage: 'name' } } }
   // Docker on host `b` stops responding, so the host can no longer report that the image is new.
-  site.beforeStep = ({ kind }) => void (kind === 'stage' && (site.host('b').lie = { found: {} }))
+  site.beforeStep = ({ kind }) => {
+    if (kind === 'stage') site.host('b').lie = { found: {} }
+  }
   await expect(site.run(command)).rejects.toMatchObject({ refusals: [{ code: 'data-changed' }] })
 })
 
@@ -619,7 +621,9 @@ test('a move copies the volume again if the application has run since the first 
   // The salt is fixed, so that all of these runs count as rounds of the same command.
   site.others = { ...site.others, fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '' } }
   const moveUntilStopped = async () => {
-    site.beforeStep = ({ kind }) => void (kind === 'stop' && (site.stepsLeft = 0))
+    site.beforeStep = ({ kind }) => {
+      if (kind === 'stop') site.stepsLeft = 0
+    }
     await expect(site.run(move)).rejects.toThrow('the client has died')
     site.stepsLeft = Number.POSITIVE_INFINITY
   }

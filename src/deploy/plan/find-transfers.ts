@@ -229,8 +229,10 @@ function* findSourceForImageChange(
   // If the tag now points to a newer image, only use that image once the operator accepts it, because
   // trying it on the volume stops the application.
   const { token } = buildVolumeConsent(site, 'image-waits', subject)
-  if (newImage === 'tag' && !isConsentGiven(site, token))
-    return void (yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token })
+  if (newImage === 'tag' && !isConsentGiven(site, token)) {
+    yield { code: 'image-waits', ...about, image: server?.settings.image ?? '', token }
+    return
+  }
   if (newImage === undefined) return undefined
   // Don't copy a bind mount unless it belongs to a database server, because it could be huge, such as a
   // whole disk of videos.

@@ -134,10 +134,13 @@ export class History {
         runs: past === running,
         isLeft: this.#wasRolledBack(past.name),
       }))
-      return void (yield { code: 'no-such-release', wanted, known })
+      yield { code: 'no-such-release', wanted, known }
+      return
     }
-    if (!found.hasRoutes && this.#members.some(({ agent }) => agent.isBalancer))
-      return void (yield { code: 'release-lacks-routes', ...toReleaseRef(found) })
+    if (!found.hasRoutes && this.#members.some(({ agent }) => agent.isBalancer)) {
+      yield { code: 'release-lacks-routes', ...toReleaseRef(found) }
+      return
+    }
     if (wanted === found.name) return found
     if (!found.isTrusted)
       yield { code: 'release-unconfirmed', host: found.host.label, ...toReleaseRef(found) }

@@ -118,7 +118,10 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   const site = { ...observedSite, volumes }
   if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
   if (intent.kind === 'restore') return yield* planRestore(site, intent)
-  if (findActiveDeploy(site.members) === undefined) return void (yield { code: 'not-deployed' })
+  if (findActiveDeploy(site.members) === undefined) {
+    yield { code: 'not-deployed' }
+    return
+  }
   const target = intent.kind === 'remove' ? emptyTarget() : yield* planRollback(site, intent.to)
   return target && (yield* planRelease(site, target))
 }

@@ -27,14 +27,19 @@ import { planVolumes } from './volume-rules.ts'
 export function* planRestore(site: Site, restore: Restore): RuleResults<Goal | undefined> {
   const { history, members } = site
   const [past] = history.releases
-  if (past === undefined) return void (yield { code: 'nothing-deployed' })
+  if (past === undefined) {
+    yield { code: 'nothing-deployed' }
+    return
+  }
   // Refuse a release that no load balancer confirms, because another host could have invented it in
   // order to run its own code on the others.
-  if (!past.isTrusted && members.length > 1)
-    return void (yield {
+  if (!past.isTrusted && members.length > 1) {
+    yield {
       code: 'restore-unconfirmed',
       hosts: labelsOf(members.filter(each => each !== past.host)),
-    })
+    }
+    return
+  }
   const current = site.volumes.filter(
     ({ isCurrent, isTrusted }) => isCurrent && (isTrusted || !past.isTrusted),
   )
@@ -129,8 +134,10 @@ function* chooseReplacementHosts(
     )
     const standby =
       candidates.find(({ label }) => label === chooseBackupHost(application, host)) ?? candidates[0]
-    if (standby === undefined)
-      return void (yield { code: 'no-standby', lost: host, ...toReleaseRef(past) })
+    if (standby === undefined) {
+      yield { code: 'no-standby', lost: host, ...toReleaseRef(past) }
+      return
+    }
     standbys.set(host, standby.label)
   }
   // If this restore has already put a lost host's data on a new host, use that host as the replacement.

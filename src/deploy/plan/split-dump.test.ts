@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { splitDump } from './split-dump.ts'
 
@@ -55,9 +55,9 @@ test.for([
   ['MySQL', MYSQL],
 ] as const)(
   'an export of %s is split into one dump per database, whatever the chunk size (V22)',
-  ([, files]) =>
-    fc.assert(
-      fc.asyncProperty(fc.integer({ min: 1, max: 1_000 }), async chunkBytes => {
+  async ([, files]) =>
+    await fc.assert(
+      fc.property(fc.integer({ min: 1, max: 1_000 }), async chunkBytes => {
         expect(await split(Object.values(files).join(''), chunkBytes)).toEqual(files)
       }),
       { examples: [[1]] },

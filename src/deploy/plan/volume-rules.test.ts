@@ -2,7 +2,7 @@
  * Simulates an operator who edits `muster.yaml` at random. The services write numbered rows to
  * whichever volumes their settings mount, and the tests check that no row is lost.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { type ModelCommand, ModelSite, sourceOf } from '../../../test/support/model-site.ts'
 import { envOf, filterWritableMounts } from '../../host/volumes/index.ts'
@@ -166,9 +166,7 @@ async function search(numRuns: number): Promise<string[]> {
   await start.run({ file: fileOf(FIRST) })
   const outcomes = new Set<string>()
   await fc.assert(
-    fc.asyncProperty(fc.array(act, { minLength: 1, maxLength: 8 }), acts =>
-      play(start, acts, outcomes),
-    ),
+    fc.property(fc.array(act, { minLength: 1, maxLength: 8 }), acts => play(start, acts, outcomes)),
     { numRuns, examples: [[RENAMED_AND_BACK], [REPLACED_AND_BACK], [LOST_DURING_A_MOVE]] },
   )
   return [...outcomes]

@@ -75,7 +75,9 @@ async function run(target: ReturnType<typeof cluster>, addresses: string[], unti
   }
   const config = { addresses, retryIntervalMs: 5_000 }
   let joins = 0
-  const onJoined = () => void joins++
+  const onJoined = () => {
+    joins++
+  }
   await keepJoined(
     config,
     { clock: stopWhenDone, random: seededRandom(1), log },

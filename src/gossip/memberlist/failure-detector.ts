@@ -192,7 +192,9 @@ export class FailureDetector {
     this.#probe = probe
     this.#ackHandlers.set(ping.seqNo, {
       onAck: (payload, atMs) => this.#handleProbeAck(probe, payload, atMs),
-      onNack: () => void probe.nacks++,
+      onNack: () => {
+        probe.nacks++
+      },
     })
     probe.timer = timers.set(nowMs + config.probeTimeoutMs, atMs => this.#probeIndirectly(probe, atMs))
     this.#sendPing(probe)

@@ -101,7 +101,12 @@ test('a packet is filled with the least-sent messages first, then the longest th
 test('a packet contains each message only once, and a message is done after its last transmission', () => {
   const queue = new BroadcastQueue()
   let done = 0
-  queue.add({ message: bytes(10), done: () => void done++ })
+  queue.add({
+    message: bytes(10),
+    done: () => {
+      done++
+    },
+  })
   expect([
     queue.takeForPacket(2, 1000, 2).length,
     done,

@@ -247,7 +247,7 @@ test('regular expressions match as they do in RegExp wherever RE2 and JavaScript
   }
 })
 
-test('arbitrary bytes either decode or throw CodecError, and never throw another error', () => {
+test('arbitrary bytes either decode or throw CodecError, and never throw another error', async () => {
   const property = (bytes: Uint8Array) => {
     try {
       decodeSerfMessage(bytes)
@@ -257,9 +257,9 @@ test('arbitrary bytes either decode or throw CodecError, and never throw another
     decodeTags(bytes)
     filtersMatch([bytes], 'x', {})
   }
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), property))
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 200 }), property))
   const samples = vectors.map(v => bytesOf(v.hex)).filter(bytes => bytes.length < 500)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.constantFrom(...samples), fc.nat(499), fc.nat(255), (sample, at, byte) => {
       const bytes = sample.slice()
       bytes[at % bytes.length] = byte

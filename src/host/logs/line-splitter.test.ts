@@ -1,10 +1,10 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { LINE_BYTES_MAX, LineSplitter } from './line-splitter.ts'
 
-test('lines are reassembled correctly, no matter how their bytes are split', () => {
+test('lines are reassembled correctly, no matter how their bytes are split', async () => {
   const line = fc.string({ unit: 'grapheme' }).filter(text => !/[\n\r]/.test(text))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(line), fc.integer({ min: 1, max: 9 }), (lines, step) => {
       const bytes = Buffer.from(lines.map(text => `${text}\n`).join(''))
       const splitter = new LineSplitter()

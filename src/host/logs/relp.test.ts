@@ -1,12 +1,12 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { RelpError, RelpSession } from './relp.ts'
 
 const confirm = (number: number) => `${number} rsp 6 200 OK\n`
 
-test('a batch is confirmed only once all responses have arrived, in any order and however they are split', () => {
+test('a batch is confirmed only once all responses have arrived, in any order and however they are split', async () => {
   const orders = fc.shuffledSubarray([1, 2, 3, 4, 5], { minLength: 5 })
-  fc.assert(
+  await fc.assert(
     fc.property(orders, fc.integer({ min: 1, max: 40 }), (order, size) => {
       const session = new RelpSession()
       expect(session.send(['é', 'b', 'c', 'd', 'e'])).toMatch(/^1 syslog 2 é\n2 syslog 1 b\n/)

@@ -174,7 +174,7 @@ test('killing a hung service is not blamed on stop.timeout', () => {
 test('a service in a crash loop starts at most once a second, whatever its settings say', () => {
   const core = coreOf({ restart: { min: 1, max: 1, stable: 0, quarantine_after: 0 } })
   core.start()
-  for (let nowMs = 0; nowMs < 60_000; ) {
+  for (let nowMs = 0; nowMs < 60_000;) {
     core.spawned(nowMs)
     core.exited({ code: 'exited', status: 1 }, nowMs)
     nowMs = core.nextTickMs() as number

@@ -7,13 +7,7 @@ import { toProbeTarget, reportsOwnReadiness, type ServiceSpec } from './spec.ts'
 
 /** The states of a service. Only a `ready` service should get traffic. */
 export type ServiceState =
-  | 'stopped'
-  | 'starting'
-  | 'ready'
-  | 'stopping'
-  | 'backoff'
-  | 'quarantined'
-  | 'exited'
+  'stopped' | 'starting' | 'ready' | 'stopping' | 'backoff' | 'quarantined' | 'exited'
 
 /** An action that `ServiceCore` decides on, and `Service` performs. */
 export type ServiceEffect =

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { ServiceState } from './service-core.ts'
 import { makeServiceSpec, type ServiceSpec } from './spec.ts'
@@ -133,9 +133,9 @@ const anyService = fc
 const anyServices = fc.uniqueArray(anyService, { selector: ({ name }) => name }).filter(hasOwnPorts)
 const SETTLED = 60
 
-test('all configured services eventually run, even if the configuration changes several times along the way', () => {
+test('all configured services eventually run, even if the configuration changes several times along the way', async () => {
   const changes = fc.array(fc.tuple(anyServices, fc.nat(15)), { maxLength: 3 })
-  fc.assert(
+  await fc.assert(
     fc.property(changes, anyServices, (before, wanted) => {
       let running: ManagedService[] = []
       for (const [specs, turns] of [...before, [wanted, SETTLED] as const])
@@ -146,8 +146,8 @@ test('all configured services eventually run, even if the configuration changes 
   )
 })
 
-test('at most one of the services that stay in the configuration is stopped at a time', () => {
-  fc.assert(
+test('at most one of the services that stay in the configuration is stopped at a time', async () => {
+  await fc.assert(
     fc.property(anyServices, anyServices, (before, wanted) => {
       let running = before.map(spec => runs(spec))
       for (let turn = 0; turn < SETTLED; turn++) {

@@ -31,7 +31,9 @@ async function answering(text: string, identity?: string) {
   await once(server, 'listening')
   return {
     url: `http://127.0.0.1:${(server.address() as AddressInfo).port}/.muster/ledger`,
-    [Symbol.asyncDispose]: async () => void (await new Promise(done => server.close(done))),
+    [Symbol.asyncDispose]: async () => {
+      await new Promise(done => server.close(done))
+    },
   }
 }
 

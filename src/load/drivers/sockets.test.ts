@@ -52,7 +52,10 @@ test('no message is lost when connections are replaced at the end of their plann
 test('a broken connection counts as a loss, even if no message was waiting for its echo', async () => {
   await using site = await listen((socket, text, nth) => {
     if (nth % 50 === 49) socket.terminate()
-    else socket.send(text, () => void (nth % 50 === 10 && socket.close(1001)))
+    else
+      socket.send(text, () => {
+        if (nth % 50 === 10) socket.close(1001)
+      })
   })
   await vi.waitUntil(() => site.load.stats().lost > 5, LONG_TIMEOUT)
   const stats = await site.load.stop()
@@ -69,10 +72,9 @@ test('a message that is echoed twice counts as doubled', async () => {
 })
 
 test('a message without an echo counts as lost when it times out or a later echo arrives', async () => {
-  await using site = await listen(
-    (socket, text, nth) => void (nth % 20 !== 7 && socket.send(text)),
-    QUICK,
-  )
+  await using site = await listen((socket, text, nth) => {
+    if (nth % 20 !== 7) socket.send(text)
+  }, QUICK)
   await vi.waitUntil(() => site.load.stats().lost > 3, LONG_TIMEOUT)
   const stats = await site.load.stop()
   // Ignores connections that were slow to open.

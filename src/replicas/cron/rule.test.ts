@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import type { RunReport } from '../../cluster/api/index.ts'
 import {
@@ -118,14 +118,14 @@ test('a forged run in the future neither suppresses a run nor clears a fault', (
   expect(decideRun(memory, view('a', DUE - 1, { entry }), daily).memory.fault).toBeDefined()
 })
 
-test('no sequence of forged entries can start two runs for the same scheduled time', () => {
+test('no sequence of forged entries can start two runs for the same scheduled time', async () => {
   const time = fc.integer({ min: DUE - HOUR, max: DUE + HOUR })
   const state = fc.constantFrom('running', 'done', 'failed')
   const entry = fc.record({ host: fc.constantFrom('a', 'b', 'c'), state, startMs: time, endMs: time })
   const steps = fc.array(
     fc.tuple(fc.integer({ min: -MINUTE, max: 2 * MINUTE }), fc.option(entry, { nil: undefined })),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(steps, all => {
       let [memory, wallMs]: [ScheduleState, number] = [{ settledMs: DUE }, DUE]
       const minutes: number[] = []

@@ -2,7 +2,7 @@
  * Tests the decisions of a single host, whose peers are faked. `test/simulator/placement` tests whole
  * clusters.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import {
   type PlacementEffect,
@@ -318,7 +318,7 @@ test('fluctuating free memory does not change what the host announces', () => {
   expect(host.local?.capacity).toBe(1)
 })
 
-test('whatever members claim, a host never starts more than its capacity, and a drained host starts nothing', () => {
+test('whatever members claim, a host never starts more than its capacity, and a drained host starts nothing', async () => {
   const count = fc.constantFrom(0, 0, 1, 200)
   const desired = fc.constantFrom(0, 3, 1_000)
   const claim = fc.record({
@@ -334,7 +334,7 @@ test('whatever members claim, a host never starts more than its capacity, and a 
   })
   let starts = 0
 
-  fc.assert(
+  await fc.assert(
     fc.property(
       fc.array(claim, { maxLength: 3 }),
       fc.nat(4),

@@ -39,7 +39,9 @@ beforeAll(async () => {
   await agent.untilOutput('Log data will now stream in')
 })
 
-afterAll(async () => void (await agent.killAndWait('SIGKILL')))
+afterAll(async () => {
+  await agent.killAndWait('SIGKILL')
+})
 
 test('muster prints data to standard output and messages to standard error, and -o json prints a document', async () => {
   expect(await muster('members')).toEqual({

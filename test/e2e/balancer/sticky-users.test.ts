@@ -111,10 +111,9 @@ class Users {
     user.isAsking = true
     const method = user.views % 3 === 2 ? 'POST' : 'GET'
     const asking = this.#answer(user, method)
-      .then(
-        problem =>
-          void (problem !== undefined && this.wrong.push(`${user.name}: ${method} ${problem}`)),
-      )
+      .then(problem => {
+        if (problem !== undefined) this.wrong.push(`${user.name}: ${method} ${problem}`)
+      })
       .finally(() => {
         this.answered++
         user.isAsking = false

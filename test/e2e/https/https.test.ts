@@ -4,6 +4,7 @@ import { once } from 'node:events'
 import { mkdirSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect } from 'node:tls'
+import 'reflect-metadata' // @peculiar/x509 fails to load without it
 import { X509CertificateGenerator } from '@peculiar/x509'
 import { afterAll, beforeAll, describe, expect, test } from 'vitest'
 import { TestAuthority } from '../../harness/authority.ts'
@@ -303,7 +304,9 @@ test('muster why reports a firewall that blocks the certificate authority from p
     `table inet wall { chain in { type filter hook input priority 0; ${rule}; }; }`,
   )
   await using _wall = {
-    [Symbol.asyncDispose]: async () => void (await tier.exec('nft', 'delete table inet wall')),
+    [Symbol.asyncDispose]: async () => {
+      await tier.exec('nft', 'delete table inet wall')
+    },
   }
   const balancer = startBalancer(tier, authority, 1)
   await untilProblem(balancer, 'acme-blocked')

@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { connect } from 'node:tls'
+import 'reflect-metadata' // @peculiar/x509 fails to load without it
 import {
   BasicConstraintsExtension,
   SubjectAlternativeNameExtension,

@@ -9,8 +9,9 @@ registryConformance('etcd', async tier => {
   const etcd = await Etcd.start(tier)
   const keyOf = (number: number) => `/services/web/web-${number}`
   const addressOf = (number: number) => `${tier.ip(number)}:${tier.ports.web}`
-  const put = async (number: number, value = addressOf(number)) =>
-    void (await etcd.ctl('put', keyOf(number), value))
+  const put = async (number: number, value = addressOf(number)) => {
+    await etcd.ctl('put', keyOf(number), value)
+  }
   return {
     from: { etcd: '/services/web' },
     providers: { etcd: { address: etcd.address } },
@@ -20,7 +21,9 @@ registryConformance('etcd', async tier => {
       return addressOf(number)
     },
     drain: number => put(number, JSON.stringify({ Addr: addressOf(number), enabled: false })),
-    remove: async number => void (await etcd.ctl('del', keyOf(number))),
+    remove: async number => {
+      await etcd.ctl('del', keyOf(number))
+    },
     stop: number => tier.signal(`web-${number}-web`, 'KILL'),
     kill: () => etcd.kill(),
     startEmpty: () => etcd.startEmpty(),

@@ -93,7 +93,9 @@ function application(name: string) {
      * application at a time can use the domain `*`.
      */
     get domains() {
-      onTestFinished(async () => void (await muster(0, 'deploy', '--remove', ACCEPT)))
+      onTestFinished(async () => {
+        await muster(0, 'deploy', '--remove', ACCEPT)
+      })
       return `*/cgi-bin/f/${name}`
     },
     deploy: (services: object, status = 0, ...args: string[]) => {
@@ -594,7 +596,9 @@ test("a database gets its configuration files and secrets, and an unrelated comm
 
 test("a host that only serves a static site only gets that site's directory", async () => {
   const { deploy, muster } = application('docs')
-  onTestFinished(async () => void (await muster(0, 'deploy', '--remove')))
+  onTestFinished(async () => {
+    await muster(0, 'deploy', '--remove')
+  })
   cpSync(folderWith({ 'public/index.html': 'plain' }), fleet.folderOf('docs'), { recursive: true })
   const build =
     'mkdir -p node_modules out/assets && cp version out/index.html && cp version out/assets/a-000000$(cat version).js && ln -s $PWD/out dist'

@@ -83,7 +83,7 @@ test.concurrent('a replayed join gets no requests, and unreadable packets raise 
   await using tier = await Tier.open()
   const recorded: Buffer[] = []
   const listener = createServer(socket => {
-    socket.on('error', () => undefined).once('data', chunk => recorded.push(chunk))
+    socket.on('error', () => undefined).once('data', (chunk: Buffer) => recorded.push(chunk))
   }).listen(0, tier.ip(9))
   await once(listener, 'listening')
   const join = [`${tier.ip(9)}:${(listener.address() as AddressInfo).port}`]

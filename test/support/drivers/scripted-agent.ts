@@ -58,7 +58,7 @@ export class ScriptedAgent implements AsyncDisposable {
         else script(command, say, value, socket)
       }
       socket.on('error', () => {})
-      socket.on('data', chunk => {
+      socket.on('data', (chunk: Buffer) => {
         held = Buffer.concat([held, chunk])
         try {
           while (held.length > 0) {

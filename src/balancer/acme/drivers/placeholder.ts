@@ -1,4 +1,5 @@
 import { KeyObject } from 'node:crypto'
+import 'reflect-metadata' // @peculiar/x509 fails to load without it
 import { X509CertificateGenerator } from '@peculiar/x509'
 
 const ALGORITHM = { name: 'ECDSA', namedCurve: 'P-256', hash: 'SHA-256' }

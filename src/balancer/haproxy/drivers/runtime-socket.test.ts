@@ -47,7 +47,9 @@ test('if the socket does not exist, the error includes its path', async () => {
 })
 
 test('a command times out if HAProxy does not respond', async () => {
-  await haproxy((line, socket) => void (line === 'prompt' && socket.write(PROMPT)))
+  await haproxy((line, socket) => {
+    if (line === 'prompt') socket.write(PROMPT)
+  })
   await expect(open(200)).rejects.toThrow('no response within 200 ms')
 })
 
@@ -80,7 +82,12 @@ test('a command fails if its reply is too long', async () => {
   const noise = 'x'.repeat(1 << 20)
   await haproxy((line, socket) => {
     if (isGreeting(line)) return void socket.write(PROMPT)
-    const pour = (): void => void (socket.destroyed || (socket.write(noise), setImmediate(pour)))
+    const pour = (): void => {
+      if (!socket.destroyed) {
+        socket.write(noise)
+        setImmediate(pour)
+      }
+    }
     pour()
   })
   const session = await open(10_000)

@@ -3,7 +3,7 @@ import { execFile } from 'node:child_process'
 import { mkdtemp, rm, writeFile } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStructure, withDisabledServers } from './config-structure.ts'
 import { listStructuralDifferences } from './structural-differences.ts'
@@ -93,7 +93,7 @@ test('HAProxy accepts every file that has the same structure as an accepted file
   let same = 0
   try {
     expect(await isAccepted(path, GOOD)).toBe(true)
-    const holds = fc.asyncProperty(slipped, async text => {
+    const holds = fc.property(slipped, async text => {
       fc.pre(text !== GOOD && isSame(text))
       same++
       return isAccepted(path, text)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
 import type { BalancerConfig } from '../config/config.ts'
@@ -59,7 +59,7 @@ test('the same servers in the same slots always render the same file, regardless
   tags: 'slow',
 }, async () => {
   const render = await compileTemplate(BUILT_IN_TEMPLATES.slots, 'slots', config)
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(change, { minLength: 2, maxLength: 12 }), changes => {
       const table = new ServerTable(() => false)
       const layout = new ServerLayout(config, render, 4_096)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseStructure } from '../file/config-structure.ts'
 import type { AdminState } from '../../pool/index.ts'
@@ -43,8 +43,8 @@ function apply(
   }
 }
 
-test("a plan's commands produce the desired state, and the next plan is empty", () => {
-  fc.assert(
+test("a plan's commands produce the desired state, and the next plan is empty", async () => {
+  await fc.assert(
     fc.property(fc.dictionary(name, fc.tuple(live, wanted), { maxKeys: 4 }), pairs => {
       const servers = new Map(Object.entries(pairs).map(([key, [server]]) => [key, server]))
       const wants = new Map(Object.entries(pairs).map(([key, [, want]]) => [key, want]))
@@ -120,8 +120,8 @@ test('the reasons for a reload name the first few servers that were added or rem
   })
 })
 
-test('the parser accepts any text', () => {
-  fc.assert(fc.property(fc.string(), text => void parseStructure(`backend x\n${text}`)))
+test('the parser accepts any text', async () => {
+  await fc.assert(fc.property(fc.string(), text => void parseStructure(`backend x\n${text}`)))
 })
 
 test('a server that is known to be down stays out of rotation after a reload that renames it', () => {

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SlotMap } from './layout.ts'
 
@@ -26,9 +26,9 @@ test('when a hundred servers join a pool with 20 slots, slots are added only twi
   expect(slots.freeCount).toBeGreaterThanOrEqual(25)
 })
 
-test('two servers never share a slot', () => {
+test('two servers never share a slot', async () => {
   const step = fc.tuple(fc.constantFrom('occupy', 'release', 'adopt'), fc.integer({ min: 1, max: 9 }))
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(step), steps => {
       const slots = new SlotMap(2)
       for (const [kind, n] of steps) {

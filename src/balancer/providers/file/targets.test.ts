@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parseTargets, type Targets } from './targets.ts'
 
@@ -86,13 +86,13 @@ test('a file may begin with a byte order mark, and may have at most 10,000 targe
   )
 })
 
-test('every target and label in a file is either used or reported', () => {
+test('every target and label in a file is either used or reported', async () => {
   const target = fc.oneof(fc.ipV4(), fc.ipV6(), fc.domain(), fc.jsonValue())
   const labels = fc.dictionary(
     fc.constantFrom('weight', 'job', '__proto__', 'env'),
     fc.oneof(fc.nat(300), fc.jsonValue()),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.record({ targets: fc.array(target), labels })), groups => {
       const { targets, refused, ignored } = read(...groups)
       expect(targets.length + refused.length).toBe(groups.flatMap(group => group.targets).length)

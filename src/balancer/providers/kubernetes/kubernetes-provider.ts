@@ -82,7 +82,7 @@ class KubernetesRegistry implements Registry {
     const labelSelector = `kubernetes.io/service-name=${this.#name}`
     const listed = await this.#api.list('endpointslices', { labelSelector }, Slice, signal)
     const slices = new Map(listed.items.splice(0).map(slice => [slice.metadata.name, slice]))
-    for (let resourceVersion = listed.version; ; ) {
+    for (let resourceVersion = listed.version; ;) {
       yield { slices: [...slices.values()], isNewWatch: true }
       const timeoutSeconds =
         WATCH_SECONDS.min + this.#random.below(WATCH_SECONDS.max - WATCH_SECONDS.min + 1)

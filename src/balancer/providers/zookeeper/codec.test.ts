@@ -1,6 +1,6 @@
 import { once } from 'node:events'
 import { type AddressInfo, createServer } from 'node:net'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { poolContext } from '../../../../test/support/provider-conformance.ts'
 import {
@@ -35,8 +35,8 @@ function readLike(reader: FrameReader, like: JuteField): JuteField {
   return typeof like === 'string' ? reader.readString() : reader.readBytes()
 }
 
-test('frames are decoded as they were encoded, however the stream is split into chunks', () => {
-  fc.assert(
+test('frames are decoded as they were encoded, however the stream is split into chunks', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.array(field)), fc.integer({ min: 1, max: 99 }), (sent, size) => {
       const stream = Buffer.concat(sent.map(encodeFrame))
       const frames = new FrameSplitter()
@@ -49,7 +49,7 @@ test('frames are decoded as they were encoded, however the stream is split into 
   )
 })
 
-test('garbage is either decoded or rejected with a WireError, and causes no other error', () => {
+test('garbage is either decoded or rejected with a WireError, and causes no other error', async () => {
   const method = fc.constantFrom(
     'readInt',
     'readLong',
@@ -60,7 +60,7 @@ test('garbage is either decoded or rejected with a WireError, and causes no othe
     'readEphemeralOwner',
   )
   let refusals = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.oneof(garbage, buffer), fc.array(method), (bytes, methods) => {
       try {
         for (const reader of new FrameSplitter().push(bytes)) for (const name of methods) reader[name]()
@@ -93,7 +93,7 @@ test('a server that sends garbage before or after the handshake causes an error 
     poolContext({ settings: { zookeeper: { address } } }),
   )
   await fc.assert(
-    fc.asyncProperty(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
+    fc.property(fc.boolean(), fc.oneof(garbage, buffer), async (isGreeted, bytes) => {
       response = Buffer.concat(isGreeted ? [hello, bytes] : [bytes])
       const lists = registry.watch(new AbortController().signal)[Symbol.asyncIterator]()
       await expect(lists.next()).rejects.toThrow(/^127.0.0.1:\d+ (sent a response|(has )?closed)/)

@@ -2,7 +2,7 @@
  * Tests that every label either has an effect or is reported, regardless of the container's other
  * labels.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { TEXT_CHARS_MAX } from '../labeled-container.ts'
 import { parseContainerLabels } from './read-container.ts'
@@ -106,8 +106,8 @@ function someOf(labels: Labels): fc.Arbitrary<Labels> {
 
 test.each(Object.entries(TOOLS))(
   '%s: every label either has an effect or is reported',
-  (_, { site, more }) => {
-    fc.assert(
+  async (_, { site, more }) => {
+    await fc.assert(
       fc.property(someOf(more), some => {
         const labels = { ...site('a.org'), ...some }
         const reading = read(labels)
@@ -128,12 +128,12 @@ test.each(Object.entries(TOOLS))(
   },
 )
 
-test("a container's domain never falls through to another site, however it is written and whatever other labels are invalid", () => {
+test("a container's domain never falls through to another site, however it is written and whatever other labels are invalid", async () => {
   const ofTool = fc
     .constantFrom(...Object.values(TOOLS))
     .chain(({ site, more }) => fc.tuple(fc.constant(site), someOf(more)))
   const address = fc.constantFrom('a.org', 'A.org', 'a.org:9000', 'https://a.org', 'a.org/x')
-  fc.assert(
+  await fc.assert(
     fc.property(ofTool, ofTool, address, ([site, some], [otherSite, others], host) => {
       const { routes } = read({ ...otherSite('c.org'), ...others, ...site(host), ...some })
       expect(routes.map(route => route.host)).toContain('a.org')

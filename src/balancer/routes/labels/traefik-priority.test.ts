@@ -2,7 +2,7 @@
  * Tests that when two Traefik rules match a request, the load balancer chooses the same one as Traefik
  * would.
  */
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { balancer } from '../../haproxy/config/schema.ts'
 import { admitClaims } from '../admission.ts'
@@ -97,7 +97,7 @@ test("a router on a different entry point doesn't take requests away from other 
     expect(hostWith({ api: other, plain }).targetOf('a.org', '/api')).toBe('api')
 })
 
-test('each request goes to the matching router with the highest priority', () => {
+test('each request goes to the matching router with the highest priority', async () => {
   const router = fc.record({
     host: fc.constantFrom('Host(`x.a.org`)', 'Host(`y.a.org`)', ANY),
     prefix: fc.constantFrom('/', '/a', '/a/b', '/c'),
@@ -122,7 +122,7 @@ test('each request goes to the matching router with the highest priority', () =>
       }
   }
   const priorities = fc.shuffledSubarray([-1, 1, 50, 900], { minLength: 4 })
-  fc.assert(fc.property(fc.array(router, { minLength: 2, maxLength: 4 }), priorities, check), {
+  await fc.assert(fc.property(fc.array(router, { minLength: 2, maxLength: 4 }), priorities, check), {
     numRuns: 50,
   })
 })

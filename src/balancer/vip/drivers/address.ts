@@ -43,15 +43,7 @@ const AGES_CONNECTIONS_MAX = 2_000
 const TIME_WAIT_MS = 60_000
 
 type Job =
-  | 'probe'
-  | 'count'
-  | 'ages'
-  | 'check'
-  | 'loopback'
-  | 'remove'
-  | 'table'
-  | 'keep-alive'
-  | 'forget'
+  'probe' | 'count' | 'ages' | 'check' | 'loopback' | 'remove' | 'table' | 'keep-alive' | 'forget'
 
 export class SharedAddress {
   readonly ip: string
@@ -208,7 +200,9 @@ export class SharedAddress {
     // balancer crashed, the client should now get a TCP reset from this host, but the old socket would
     // intercept its packets and leave it hanging.
     if (this.election.isActive && this.#obstacle !== 'no-ss')
-      this.#startJob('forget', 0, async () => void (await network.destroyTimeWaitSockets(this.ip)))
+      this.#startJob('forget', 0, async () => {
+        await network.destroyTimeWaitSockets(this.ip)
+      })
   }
 
   /** Sends an ARP probe to find out whether another machine is using the virtual IP. */

@@ -91,7 +91,7 @@ export class ReportPoller {
     const { signal } = this.#abort
     this.#pollingNodes.add(node)
     try {
-      for (let since: number | undefined; ; ) {
+      for (let since: number | undefined; ;) {
         const response = report.safeParse(await this.#ask(node, since, signal))
         signal.throwIfAborted()
         if (!response.success)

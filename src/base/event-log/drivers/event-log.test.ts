@@ -283,7 +283,7 @@ test('a full disk is reported once, only the records from that period are lost, 
   const open: typeof openFile = async (path, isNew) => {
     const file = await openFile(path, isNew)
     const append = file.appendFile.bind(file)
-    file.appendFile = async data => {
+    file.appendFile = async (data: string | Buffer) => {
       if (!isFull) return await append(data)
       await append(data.slice(0, data.length >> 1))
       throw Object.assign(new Error('ENOSPC: no space left on device, write'), { code: 'ENOSPC' })
@@ -423,7 +423,7 @@ test('a page has a limited size and says whether more records exist, and the nex
   expect([whats(older)[0], whats(older).at(-1)]).toEqual(['2300', '2399'])
   const forward: string[] = []
   let after = 0
-  for (let more = true; more; ) {
+  for (let more = true; more;) {
     const page = await eventLog.read({ after, limit: 700 })
     forward.push(...(whats(page) as string[]))
     after = page.records.at(-1)?.index as number

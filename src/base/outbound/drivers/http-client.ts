@@ -373,7 +373,7 @@ function hasTooManyBrackets(text: string): boolean {
  */
 function findExceededItemLimit(json: unknown): number | undefined {
   let allItems = 0
-  for (const open = [json]; open.length > 0; ) {
+  for (const open = [json]; open.length > 0;) {
     const value = open.pop()
     if (typeof value !== 'object' || value === null) continue
     const items: unknown[] = Array.isArray(value) ? value : Object.values(value)

@@ -196,10 +196,12 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   beginTree: async ({ tree, payload }, { host }) => ({
     batches: await (await host.getFiles()).getTreeReceiver(tree, true).begin(payload),
   }),
-  writeTree: async ({ tree, ranges, payload }, { host }) =>
-    void (await (await host.getFiles()).getTreeReceiver(tree).write(ranges, payload)),
-  endTree: async ({ tree }, { host }) =>
-    void (await (await host.getFiles()).getTreeReceiver(tree).end()),
+  writeTree: async ({ tree, ranges, payload }, { host }) => {
+    await (await host.getFiles()).getTreeReceiver(tree).write(ranges, payload)
+  },
+  endTree: async ({ tree }, { host }) => {
+    await (await host.getFiles()).getTreeReceiver(tree).end()
+  },
   build: async (request, context) => ({
     tree: await (await context.host.getFiles()).build(request, context),
   }),
@@ -208,8 +210,9 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     await host.buildLease.open(signal, onLine)
   },
   stopDatabases: async ({ hasFailed }, { host, onLine }) => host.buildLease?.close(hasFailed, onLine),
-  buildProgress: async (body, { application, socket }) =>
-    void (await apiRequest(socket, 'POST /internal/build-progress', { application, body })),
+  buildProgress: async (body, { application, socket }) => {
+    await apiRequest(socket, 'POST /internal/build-progress', { application, body })
+  },
   store,
   async offer(request, context) {
     const { application, socket, host } = context
@@ -220,8 +223,9 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   begin: (request, { application, socket }) =>
     apiRequest(socket, 'POST /internal/application-deploy', { body: { ...request, application } }),
   follow,
-  interrupt: async ({ id }, { socket }) =>
-    void (await apiRequest(socket, 'POST /internal/deploy-interrupt', { id })),
+  interrupt: async ({ id }, { socket }) => {
+    await apiRequest(socket, 'POST /internal/deploy-interrupt', { id })
+  },
   async settle({ services }, { socket, signal }) {
     const ask = createAskViaSocket(socket, undefined)
     const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
@@ -685,7 +689,7 @@ async function fence(
 
 async function follow({ id, node }: RequestFor<'follow'>, context: OperationContext) {
   const { application: service, socket, signal, onReport } = context
-  for (let after = 0; ; ) {
+  for (let after = 0; ;) {
     const request = { service, id, node, after, wait: FOLLOW_WAIT_MS }
     const ask = () => apiRequest(socket, 'GET /internal/deploy', request, signal)
     // If the agent still doesn't respond after `AGENT_WAIT_MS`, make one last request so that its error

@@ -212,7 +212,7 @@ export function splitIntoBatches(indexes: readonly number[], entries: readonly E
   const batches: Range[][] = []
   let room = 0
   for (const index of indexes)
-    for (let [offset, bytes] = [0, entries[index]?.bytes ?? 0]; offset < bytes; ) {
+    for (let [offset, bytes] = [0, entries[index]?.bytes ?? 0]; offset < bytes;) {
       if (room === 0) batches.push([])
       room ||= BATCH_BYTES
       const length = Math.min(room, bytes - offset)

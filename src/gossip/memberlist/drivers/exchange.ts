@@ -47,7 +47,7 @@ export async function exchangeOverTcp(
     socket.on('error', failure => fail(failure.message, failure))
     socket.on('close', () => fail('closed without a response'))
     socket.on('connect', () => void socket.write(request))
-    socket.on('data', chunk => {
+    socket.on('data', (chunk: Buffer) => {
       try {
         const response = reader.push(chunk)
         if (response === undefined) return

@@ -235,7 +235,7 @@ test('a ping counts as refused if the response is a replayed ack, or if the port
     socket.on('error', () => undefined).resume()
     if (recorded.length > 0) return void socket.end(Buffer.concat(recorded))
     socket
-      .pipe(connect(b.boundPort, '127.0.0.1').on('data', chunk => recorded.push(chunk)))
+      .pipe(connect(b.boundPort, '127.0.0.1').on('data', (chunk: Buffer) => recorded.push(chunk)))
       .pipe(socket)
   }).listen(0, '127.0.0.1')
   await once(neighbour, 'listening')

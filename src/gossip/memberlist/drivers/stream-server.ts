@@ -64,7 +64,7 @@ export class StreamServer {
       deadline.cancel()
       this.#untrackSocket(socket)
     })
-    socket.on('data', chunk => {
+    socket.on('data', (chunk: Buffer) => {
       this.#countReceivedBytes(socket, chunk.length)
       if (socket.destroyed) return
       const message = this.#read(reader, chunk, socket)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { CodecError, encodeMsgpack, type MsgpackValue } from '../../../base/codec/index.ts'
 import { decodeMessage, encodeMessage, type PacketMessage } from './messages.ts'
@@ -53,8 +53,8 @@ const message: fc.Arbitrary<PacketMessage> = fc.oneof(
   bytes.map((body): PacketMessage => ({ type: 'user', body })),
 )
 
-test('every message survives being encoded and decoded', () => {
-  fc.assert(
+test('every message survives being encoded and decoded', async () => {
+  await fc.assert(
     fc.property(message, wanted => {
       expect(decodeMessage(encodeMessage(wanted))).toEqual(wanted)
     }),

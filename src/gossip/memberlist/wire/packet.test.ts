@@ -1,5 +1,5 @@
 import { crc32 } from 'node:zlib'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../base/tools/index.ts'
 import { CodecError, encodeMsgpack } from '../../../base/codec/index.ts'
@@ -12,7 +12,7 @@ const PING = encodeMessage({ type: 'ping', seqNo: 1, node: 'a' })
 const NACK = encodeMessage({ type: 'nack', seqNo: 7 })
 const plain = { crc: false, compress: false, random }
 
-test('messages survive being packed and unpacked, with every combination of checksum, compression and encryption', () => {
+test('messages survive being packed and unpacked, with every combination of checksum, compression and encryption', async () => {
   const key = fc.constantFrom(16, 24, 32).map(length => new Keyring([random.bytes(length)]))
   const options = fc.record({
     crc: fc.boolean(),
@@ -20,7 +20,7 @@ test('messages survive being packed and unpacked, with every combination of chec
     keyring: fc.option(key, { nil: undefined }),
   })
   const bodies = fc.array(fc.uint8Array({ maxLength: 300 }), { minLength: 1, maxLength: 300 })
-  fc.assert(
+  await fc.assert(
     fc.property(bodies, options, (wanted, o) => {
       const parts = wanted.map(body => encodeMessage({ type: 'user', body }))
       const found = sealPacket(parts, { ...o, random }).flatMap(packet =>
@@ -125,9 +125,9 @@ test('a small packet is refused if it decompresses to too much data or has too m
   expect(() => decryptAndUnpackPacket(nested, {})).toThrow('nested deeper')
 })
 
-test('arbitrary bytes are either decoded, or fail with CodecError or PacketRefusedError', () => {
+test('arbitrary bytes are either decoded, or fail with CodecError or PacketRefusedError', async () => {
   const keyring = new Keyring([random.bytes(16)])
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uint8Array({ maxLength: 120 }), fc.boolean(), (packet, isKeyed) => {
       try {
         for (const part of decryptAndUnpackPacket(packet, isKeyed ? { keyring } : {}))

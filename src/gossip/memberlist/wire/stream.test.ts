@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { seededRandom } from '../../../base/tools/index.ts'
 import { CodecError, encodeMsgpack } from '../../../base/codec/index.ts'
@@ -38,7 +38,7 @@ const MESSAGES: StreamMessage[] = [
   { type: 'user', body: Uint8Array.of(1, 2, 3) },
 ]
 
-test('every message survives a round trip with any compression and encryption, in chunks of any size', () => {
+test('every message survives a round trip with any compression and encryption, in chunks of any size', async () => {
   const options = fc.record({
     message: fc.constantFrom(...MESSAGES),
     compress: fc.boolean(),
@@ -46,7 +46,7 @@ test('every message survives a round trip with any compression and encryption, i
     chunkBytes: fc.integer({ min: 1, max: 3000 }),
   })
   const cluster = new Keyring([random.bytes(32)])
-  fc.assert(
+  await fc.assert(
     fc.property(options, ({ message, compress, isKeyed, chunkBytes }) => {
       const o = { keyring: isKeyed ? cluster : undefined }
       const bytes = sealStream(encodeStreamMessage(message), { ...o, compress, random })
@@ -122,8 +122,8 @@ test('entries without versions are never forwarded, because they would make ever
   expect(() => encodeMessage(alive)).toThrow('has no protocol versions')
 })
 
-test('arbitrary bytes in chunks of any size are either read, or fail with CodecError or PacketRefusedError', () => {
-  fc.assert(
+test('arbitrary bytes in chunks of any size are either read, or fail with CodecError or PacketRefusedError', async () => {
+  await fc.assert(
     fc.property(
       fc.uint8Array({ maxLength: 150 }),
       fc.integer({ min: 1, max: 40 }),

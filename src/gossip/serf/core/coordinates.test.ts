@@ -156,7 +156,7 @@ test('a coordinate that overflows is reset to the origin, and the reset is count
   expect(isValidCoordinate(coordinates.own)).toBe(true)
 })
 
-test("whatever coordinates a peer sends, the node's own coordinate stays valid and can be encoded and decoded", () => {
+test("whatever coordinates a peer sends, the node's own coordinate stays valid and can be encoded and decoded", async () => {
   const real = fc.double()
   const any = fc.record({
     vec: fc.array(real, { minLength: 7, maxLength: 9 }),
@@ -170,7 +170,7 @@ test("whatever coordinates a peer sends, the node's own coordinate stays valid a
     expect(isValidCoordinate(coordinates.own)).toBe(true)
     expect(decodePingPayload(encodePingPayload(coordinates.own))).toEqual(coordinates.own)
   }
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(fc.tuple(any, fc.double({ min: 0, max: 10 })), { maxLength: 8 }), property),
     {
       numRuns: 50,
@@ -178,7 +178,7 @@ test("whatever coordinates a peer sends, the node's own coordinate stays valid a
   )
 })
 
-test('any payload decodes or throws CodecError', () => {
+test('any payload decodes or throws CodecError', async () => {
   const property = (bytes: Uint8Array) => {
     try {
       flat(decodePingPayload(Uint8Array.of(1, ...bytes)))
@@ -186,7 +186,7 @@ test('any payload decodes or throws CodecError', () => {
       expect(failure).toBeInstanceOf(CodecError)
     }
   }
-  fc.assert(fc.property(fc.uint8Array({ maxLength: 140 }), property))
+  await fc.assert(fc.property(fc.uint8Array({ maxLength: 140 }), property))
   expect(() => decodePingPayload(Uint8Array.of(2, 0x80))).toThrow(CodecError)
   expect(() => decodePingPayload(new Uint8Array(0))).toThrow(CodecError)
 })

@@ -460,7 +460,9 @@ export class Serf implements AsyncDisposable {
         this.#waitingKeyQueries++
         this.#lastKeyResponse = this.#lastKeyResponse
           .then(() => this.#answerKeyQuery(effect.query))
-          .then(() => void this.#waitingKeyQueries--)
+          .then(() => {
+            this.#waitingKeyQueries--
+          })
         return
       case 'send':
         return this.#memberlist?.sendUserMessage(effect.to, effect.body, effect.node)

@@ -1,5 +1,5 @@
 import { readFileSync } from 'node:fs'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
 import {
@@ -112,7 +112,7 @@ test('member and event records encode to the recorded bytes', () => {
   let events = 0
   for (const line of recordings.flatMap(session => session.lines).filter(({ dir }) => dir === 's>c')) {
     const bytes = bytesOf(line)
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const { value, end } = decodeMsgpack(bytes, at)
       const fields = asMap(value)
       const hex = bytes.subarray(at, end).toString('hex')
@@ -142,7 +142,7 @@ test('the client separates headers and bodies, and every recorded response encod
   for (const { lines } of recordings) {
     const bytes = Buffer.concat(lines.filter(({ dir }) => dir === 's>c').map(bytesOf))
     const parts: Buffer[] = []
-    for (let at = 0; at < bytes.length; ) {
+    for (let at = 0; at < bytes.length;) {
       const { value, end } = decodeMsgpack(bytes, at)
       if (!bytes.subarray(at, end).includes('Coord'))
         parts.push(Buffer.from(encodeRecord(encodable(value) as Map<string, MsgpackValue> as never)))
@@ -161,8 +161,8 @@ test('the client separates headers and bodies, and every recorded response encod
   ])
 })
 
-test('arbitrary bytes never make a session throw, and a closed session stays closed', () => {
-  fc.assert(
+test('arbitrary bytes never make a session throw, and a closed session stays closed', async () => {
+  await fc.assert(
     fc.property(fc.array(fc.uint8Array({ maxLength: 60 }), { maxLength: 8 }), chunks => {
       const session = new RpcSession('')
       session.receive(bytesOf(recorded('handshake').lines[0] as Line))

@@ -42,7 +42,7 @@ const hexOf = (bytes: Uint8Array) => Buffer.from(bytes).toString('hex')
 /** Splits the bytes of a connection into msgpack values. */
 function values(bytes: Uint8Array): { hex: string; fields: Fields }[] {
   const found: { hex: string; fields: Fields }[] = []
-  for (let at = 0; at < bytes.length; ) {
+  for (let at = 0; at < bytes.length;) {
     const { value, end } = decodeMsgpack(bytes, at)
     found.push({ hex: hexOf(bytes.subarray(at, end)), fields: asMap(value) })
     at = end

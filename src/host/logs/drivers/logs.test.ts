@@ -9,7 +9,7 @@ import {
 } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { afterEach, beforeEach, expect, onTestFinished, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
 import { type LogFields, silentLog, systemClock } from '../../../base/tools/index.ts'
@@ -60,12 +60,12 @@ function readAll(first: ServiceLogPage): string[] {
   return texts
 }
 
-test('a client that reads page by page gets each line once, no matter when services and agents restart', () => {
+test('a client that reads page by page gets each line once, no matter when services and agents restart', async () => {
   const event = fc.oneof(
     { weight: 5, arbitrary: fc.string({ unit: 'grapheme', maxLength: 20 }).map(text => `${text}\n`) },
     fc.constantFrom('half a line', `${'é'.repeat(20_000)}\n`, 'agent', 'service', 'read'),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(event, { maxLength: 30 }), events => {
       rmSync(directory, { recursive: true })
       directory = mkdtempSync(join(tmpdir(), 'muster-logs-'))
@@ -216,7 +216,11 @@ test('a service that writes faster than the agent can copy its lines does not fi
   appendFileSync(pathOf('web'), `${'x'.repeat(99)}\n`.repeat(500_000))
   let copiedCount = 0
   const deps = { clock: systemClock, log: silentLog }
-  tails.push(new LogTail(pathOf('web'), 2 ** 24, deps, () => void copiedCount++))
+  tails.push(
+    new LogTail(pathOf('web'), 2 ** 24, deps, () => {
+      copiedCount++
+    }),
+  )
   await until(() => read({ last: 0 }).next.get('web') === 50_000_000)
   expect(copiedCount).toBeLessThan(340_000)
   await until(() => statSync(pathOf('web')).blocks * 512 <= 2 ** 24)
@@ -229,7 +233,9 @@ test('the agent skips and counts a flood of output, but the lines stay intact in
   const log = { ...silentLog, warn: (fields: LogFields) => void (bytes += Number(fields['bytes'])) }
   let reportedCount = 0
   tails.push(
-    new LogTail(pathOf('web'), 2 ** 25, { clock: systemClock, log }, () => void reportedCount++),
+    new LogTail(pathOf('web'), 2 ** 25, { clock: systemClock, log }, () => {
+      reportedCount++
+    }),
   )
   await until(() => read({ last: 0 }).next.get('web') === 10_000_000)
   expect(reportedCount).toBeLessThan(1_000)

@@ -6,7 +6,9 @@ import { SinkHealth } from './sink-health.ts'
 test('a log sink that rejects the warnings about itself does not cause a flood of warnings', () => {
   const clock = new VirtualClock()
   let lineCount = 0
-  const count = () => void lineCount++
+  const count = () => {
+    lineCount++
+  }
   const health = new SinkHealth({ clock, log: { ...silentLog, warn: count, info: count } })
   for (let round = 0; round < 50; round++) {
     health.record({ problem: 'busy' })

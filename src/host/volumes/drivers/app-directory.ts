@@ -20,6 +20,7 @@ const hiddenLocations = new WeakMap<AppDirectory, { path: string; inode: string 
  */
 export class AppDirectory {
   /** Makes the type nominal, so that a string or a plain object can't be passed in its place. */
+  // oxlint-disable-next-line no-unused-private-class-members
   declare private readonly brand: never
 
   /**

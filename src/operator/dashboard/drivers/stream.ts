@@ -69,7 +69,7 @@ async function readStream(ended: AbortSignal): Promise<never> {
     const reader = body?.pipeThrough(new TextDecoderStream()).getReader()
     // A failure can be ignored, because the charts then simply start with the next sample.
     callApi('GET /v1/traffic', {}, { signal }).then(applyTrafficHistory, () => {})
-    for (let rest = ''; ; ) {
+    for (let rest = ''; ;) {
       const text = (await reader?.read())?.value
       if (text === undefined) throw new Error('the stream has ended')
       timers.forEach(clearTimeout)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { SENTENCES, toSentence } from './to-sentence.ts'
 
@@ -31,7 +31,7 @@ test('a chained message is appended to the first one, and an endless chain is cu
   expect(sentenceOf(endless)).toBe('new; new; new; new')
 })
 
-test('each code gives one short, printable line, whatever its fields contain', () => {
+test('each code gives one short, printable line, whatever its fields contain', async () => {
   const hostile = fc.constantFrom('\u001b[2J', 'a\nb', '\u202e\u009b', 'x'.repeat(100_000), {
     toString: 1,
   })
@@ -45,7 +45,7 @@ test('each code gives one short, printable line, whatever its fields contain', (
   const codes = Object.entries(tables).flatMap(([key, table]) =>
     Object.keys(table).map(code => [key, code] as const),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(value, { minLength: 1 }), values => {
       let next = 0
       for (const [key, code] of codes) {

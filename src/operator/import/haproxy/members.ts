@@ -121,7 +121,7 @@ function addressOf({ words }: CfgLine): string {
 
 function parseOptions({ words, spans }: CfgLine, start: number): Option[] {
   const options: Option[] = []
-  for (let at = start; at < words.length; ) {
+  for (let at = start; at < words.length;) {
     const keyword = (words[at] ?? '').replace(/\(.*/, '')
     const { inheritance, hasValue = false } = SERVER_KEYWORDS.get(keyword) ?? {}
     const end = at + (hasValue ? 2 : 1)

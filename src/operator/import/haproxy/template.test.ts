@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import Handlebars from 'handlebars'
 import { expect, test } from 'vitest'
 import { differencesText } from '../differences.ts'
@@ -25,13 +25,13 @@ function memberLine(lines: string): string | undefined {
 
 const render = (template: string) => Handlebars.create().compile(template, { noEscape: true })({})
 
-test('any text from a haproxy.cfg passes through Handlebars unchanged', () => {
+test('any text from a haproxy.cfg passes through Handlebars unchanged', async () => {
   const pieces = fc.constantFrom('{', '{{', '}}', '\\', '#each x', '!', '&', 'a', ' ', '\n', '~', '"')
   const text = fc.array(pieces, { maxLength: 12 }).map(parts => parts.join(''))
-  fc.assert(fc.property(text, line => render(escapeBraces(line)) === line))
+  await fc.assert(fc.property(text, line => render(escapeBraces(line)) === line))
 })
 
-test('no line is dropped, changed or added without being reported as a difference', () => {
+test('no line is dropped, changed or added without being reported as a difference', async () => {
   const known = fc.constantFrom(
     ...`global|defaults|listen a|listen b :81|frontend c|backend d|mode http|bind :80|.if 1|.endif|nbproc 1|nbproc 2
 |default-path config|errorfile 503 a.http|contimeout 5|reqadd A:\\ b|load-server-state-from-file global|# {{a}}
@@ -41,7 +41,7 @@ test('no line is dropped, changed or added without being reported as a differenc
   )
   const line = fc.oneof({ weight: 5, arbitrary: known }, { weight: 1, arbitrary: fc.string() })
   let named = 0
-  fc.assert(
+  await fc.assert(
     fc.property(fc.array(line, { maxLength: 25, size: 'max' }), middle => {
       // The number makes each line unique.
       const lines = ['frontend f', 'bind :1', 'backend e', ...middle].map(
@@ -64,12 +64,12 @@ test('no line is dropped, changed or added without being reported as a differenc
   expect(named).toBeGreaterThan(200)
 })
 
-test('each server option is either copied to the line for members, specific to that server, or reported', () => {
+test('each server option is either copied to the line for members, specific to that server, or reported', async () => {
   const keyword = fc.oneof(
     fc.constantFrom(...SERVER_KEYWORDS.keys()),
     fc.stringMatching(/^new-[a-z]{1,5}$/),
   )
-  fc.assert(
+  await fc.assert(
     fc.property(fc.uniqueArray(keyword, { maxLength: 8 }), keywords => {
       const options = keywords.map(word => (SERVER_KEYWORDS.get(word)?.hasValue ? `${word} ssl` : word))
       const { members, differences } = imported(`${HEAD}  server a 10.0.0.1:80 ${options.join(' ')}`)

@@ -1,4 +1,4 @@
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, test } from 'vitest'
 import { parse } from 'yaml'
 import { hostWith } from '../../../../test/support/import-host.ts'
@@ -134,7 +134,7 @@ const VALUES = fc.oneof(
   fc.stringMatching(/^[!-"$-:<-[\]-~][ -"$-:<-[\]-~]{0,8}qz$/),
 )
 
-test('every line of a supervisord.conf either changes the settings or is reported', () => {
+test('every line of a supervisord.conf either changes the settings or is reported', async () => {
   const key = fc.oneof(
     { arbitrary: fc.constantFrom(...KEYS), weight: 4 },
     fc.stringMatching(/^[a-z]{9,12}$/),
@@ -151,7 +151,7 @@ test('every line of a supervisord.conf either changes the settings or is reporte
     if (!differences.some(difference => difference.line === number))
       expect(services).not.toEqual(before)
   }
-  fc.assert(fc.property(fc.constantFrom(...SECTIONS), line, isAccounted), { numRuns: 300 })
+  await fc.assert(fc.property(fc.constantFrom(...SECTIONS), line, isAccounted), { numRuns: 300 })
 })
 
 test('the reported differences never contain a secret', () => {

@@ -113,8 +113,9 @@ export class TaskRun {
     await this.#applyRetention()
     const freeBytesMin = computeMinFreeBytes(this.#readDiskSpace())
     const full = new AbortController()
-    const abortIfFull = async () =>
-      void (this.#readDiskSpace().freeBytes < freeBytesMin && full.abort(new NoRoomError(NO_ROOM)))
+    const abortIfFull = async () => {
+      if (this.#readDiskSpace().freeBytes < freeBytesMin) full.abort(new NoRoomError(NO_ROOM))
+    }
     await abortIfFull()
     full.signal.throwIfAborted()
     try {

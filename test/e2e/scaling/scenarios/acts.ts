@@ -172,7 +172,7 @@ function overload(): Act {
     load.rateFactor = rate / httpRate
     let hasQueued = false
     try {
-      for (const endMs = clock.nowMs() + SURGE_MS; clock.nowMs() < endMs; ) {
+      for (const endMs = clock.nowMs() + SURGE_MS; clock.nowMs() < endMs;) {
         hasQueued ||= (await queuedOn(entrance)) > 0
         await sleep(clock, POLL_MS, signal)
       }

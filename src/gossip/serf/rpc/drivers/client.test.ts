@@ -20,8 +20,8 @@ async function connectTo(answer: Answerer): Promise<RpcClient> {
       void socket.write(Buffer.concat(values.map(v => encodeMsgpack(v, 'new'))))
     socket
       .on('error', () => {})
-      .on('data', chunk => {
-        for (let at = 0; at < chunk.length; ) {
+      .on('data', (chunk: Buffer) => {
+        for (let at = 0; at < chunk.length;) {
           const { value, end } = decodeMsgpack(chunk, at)
           at = end
           if (!(value instanceof Map) || !value.has('Command')) continue

@@ -62,7 +62,7 @@ export class RpcConnection {
     const onAbort = () =>
       this.end(signal?.reason instanceof Error ? signal.reason : new RpcClosedError())
     signal?.addEventListener('abort', onAbort, { once: true })
-    socket.on('data', chunk => this.#receive(chunk))
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('error', cause => this.end(new RpcClosedError({ cause })))
     socket.on('close', () => {
       signal?.removeEventListener('abort', onAbort)

@@ -156,7 +156,7 @@ const handshake = request('handshake', 1, { Version: 1 })
 function responseTo(socket: Socket, bytes: Uint8Array): Promise<string> {
   return new Promise(resolve => {
     if (socket.destroyed) return resolve('closed')
-    socket.once('data', response => resolve(textField(decodeRecord(response), 'Error')))
+    socket.once('data', (response: Buffer) => resolve(textField(decodeRecord(response), 'Error')))
     socket.once('close', () => resolve('closed'))
     socket.write(bytes)
   })

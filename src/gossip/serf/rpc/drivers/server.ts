@@ -108,7 +108,7 @@ class Connection {
       if (!this.#session.isLoggedIn) this.close()
     })
     socket.setNoDelay(true)
-    socket.on('data', chunk => this.#receive(chunk))
+    socket.on('data', (chunk: Buffer) => this.#receive(chunk))
     socket.on('error', failure =>
       this.#log.debug({ reason: failure.message }, 'an RPC connection failed'),
     )

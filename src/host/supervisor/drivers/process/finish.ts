@@ -27,7 +27,9 @@ export async function spawnFinishCommand(
   try {
     const child = spawn(file, args, { ...options, stdio: ['ignore', log, log] })
     const identity = child.pid === undefined ? undefined : identifyProcess(child.pid)
-    const kill = () => void (identity && signalGroup(identity, 'SIGKILL'))
+    const kill = () => {
+      if (identity) signalGroup(identity, 'SIGKILL')
+    }
     const timer = clock.after(timeout, kill)
     signal.addEventListener('abort', kill, { once: true })
     const [status] = (await once(child, 'exit').finally(() => timer.cancel())) as [number | null]

@@ -1,7 +1,7 @@
 import { mkdirSync, mkdtempSync, readFileSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import fc from 'fast-check'
+import * as fc from 'fast-check'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { VirtualClock } from '../../../../../test/support/index.ts'
 import { silentLog } from '../../../../base/tools/index.ts'
@@ -21,7 +21,7 @@ test('a saved record can be read again', () => {
   expect(parseRecord(JSON.stringify(record))).toMatchObject(record)
 })
 
-test('a record that is damaged or has a different version is ignored', () => {
+test('a record that is damaged or has a different version is ignored', async () => {
   const wrong = [
     { version: 2 },
     { pid: 1 },
@@ -31,8 +31,8 @@ test('a record that is damaged or has a different version is ignored', () => {
     { stopTimeoutMs: -1 },
   ]
   for (const part of wrong) expect(parseRecord(JSON.stringify({ ...record, ...part }))).toBeUndefined()
-  fc.assert(fc.property(fc.string(), text => parseRecord(text) === undefined))
-  fc.assert(fc.property(fc.json(), text => parseRecord(text) === undefined))
+  await fc.assert(fc.property(fc.string(), text => parseRecord(text) === undefined))
+  await fc.assert(fc.property(fc.json(), text => parseRecord(text) === undefined))
 })
 
 test('saving a record is retried after a failure, and succeeds once the disk has space', async () => {

@@ -70,7 +70,7 @@ export function createApp(config: WebappConfig): Express {
   })
   app.use((_request, _response, next) => {
     if (delayMs === 0) next()
-    else setTimeout(next, delayMs)
+    else setTimeout(() => next(), delayMs)
   })
   app.use(
     session({
