@@ -1,4 +1,4 @@
-import { type Clock, deferred, type Log, messageOf, type Scope } from '../base/tools/index.ts'
+import { type Clock, type Log, messageOf, type Scope } from '../base/tools/index.ts'
 import type { HostConditions } from '../host/announce/index.ts'
 import type { Serf } from '../gossip/serf/index.ts'
 import type { ServiceReason, Supervisor } from '../host/supervisor/index.ts'
@@ -29,7 +29,7 @@ export class Agent {
   readonly node: string
   readonly configuring: ConfigManager
   readonly #parts: AgentParts
-  readonly #ended = deferred()
+  readonly #ended = Promise.withResolvers<void>()
   readonly ended = this.#ended.promise
   #scope: Scope | undefined
   #shutdown: Promise<void> | undefined

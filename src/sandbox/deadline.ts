@@ -1,10 +1,6 @@
 import type { Clock } from '../base/tools/index.ts'
 
-/**
- * Runs `work` with a signal that aborts when `signal` does, or after `limitMs`. Combining
- * `AbortSignal.any` with `AbortSignal.timeout` doesn't work here, because Node 20 may garbage-collect
- * those signals while `work` is waiting for them.
- */
+/** Runs `work` with a signal that aborts when `signal` does, or after `limitMs` on `clock`. */
 export async function withDeadline<T>(
   clock: Clock,
   limitMs: number,

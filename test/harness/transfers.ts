@@ -3,7 +3,7 @@ import { once, setMaxListeners } from 'node:events'
 import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import { buffer } from 'node:stream/consumers'
 import { WebSocket } from 'ws'
-import { deferred, messageOf, sleep, systemClock, systemRandom } from '../../src/base/tools/index.ts'
+import { messageOf, sleep, systemClock, systemRandom } from '../../src/base/tools/index.ts'
 import { BLOCK_BYTES, BLOCK_MS, blockOf, contentOf, sendSlowly } from './blocks.mjs'
 import { withDeadline } from '../../src/sandbox/deadline.ts'
 
@@ -54,7 +54,7 @@ export class Transfers implements AsyncDisposable {
    * @returns `broken`, which resolves with the time of the last echo once the WebSocket breaks.
    */
   async openEndless(): Promise<{ readonly broken: Promise<number> }> {
-    const echoed = deferred<void>()
+    const echoed = Promise.withResolvers<void>()
     let lastEchoAtMs = Number.NaN
     const onEcho = () => {
       lastEchoAtMs = systemClock.nowMs()

@@ -10,7 +10,7 @@ import {
   isCertificateFault,
 } from '../../balancer/acme/sentences.ts'
 import type { CertificateReport } from '../../cluster/api/index.ts'
-import { type Clock, groupBy, detectTemporaryStorage } from '../../base/tools/index.ts'
+import { type Clock, detectTemporaryStorage } from '../../base/tools/index.ts'
 import { reasonFields } from '../../operator/diagnostics/index.ts'
 import type { Balancer } from '../../balancer/haproxy/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
@@ -95,7 +95,7 @@ export function certificateAlerts(deps: ReportDeps): CertificateAlert[] {
  * `muster why NAME` still explains each domain separately.
  */
 function mergeSimilarFaults(faults: readonly CertificateFault[]): CertificateFault[] {
-  const groups = groupBy(faults, ({ code, also, isNew }) => `${code} ${also?.code ?? isNew}`)
+  const groups = Map.groupBy(faults, ({ code, also, isNew }) => `${code} ${also?.code ?? isNew}`)
   return [...groups.values()].flatMap(group =>
     group.length > SAME_ALERTS_MAX
       ? [{ ...(group[0] as CertificateFault), others: group.length - 1 }]

@@ -1,4 +1,4 @@
-import { formatAddress, groupBy, isLoopback, isPrivate } from '../../base/tools/index.ts'
+import { formatAddress, isLoopback, isPrivate } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { toMemberName } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
@@ -235,7 +235,7 @@ function keepRequestsOfCurrentServers(
   requests: readonly AccessRecord[],
   { metrics }: BalancerWiring,
 ): AccessRecord[] {
-  const byServer = groupBy(requests, ({ pool, address }) => `${pool} ${address}`)
+  const byServer = Map.groupBy(requests, ({ pool, address }) => `${pool} ${address}`)
   return [...byServer.values()].flatMap(all => {
     const [{ pool, address = '' }] = all as [AccessRecord]
     return all.slice(

@@ -1,5 +1,5 @@
 import type { HostReport } from '../../cluster/api/index.ts'
-import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
+import { type Clock, sleep } from '../../base/tools/index.ts'
 import {
   readProcessMark,
   readScopeMemory,
@@ -217,11 +217,11 @@ async function createProcessLookup(
   subjects: readonly MeasuredService[],
 ): Promise<Sample['processesOf']> {
   const processes = await readProcesses(subjects.some(subject => subject.containerId !== undefined))
-  const children = groupBy(processes, ({ parent }) => parent)
-  const sessions = groupBy(processes, ({ session }) => session)
+  const children = Map.groupBy(processes, ({ parent }) => parent)
+  const sessions = Map.groupBy(processes, ({ session }) => session)
   const knownSessions = new Set([0, ...subjects.map(({ pid }) => pid)]) // kernel threads are in session 0
   const daemons = processes.filter(({ session }) => !knownSessions.has(session))
-  const marked = groupBy(daemons, ({ pid }) => readProcessMark(pid))
+  const marked = Map.groupBy(daemons, ({ pid }) => readProcessMark(pid))
   const byPid = new Map(processes.map(facts => [facts.pid, facts]))
   return ({ pid, mark, scope, containerId }) => {
     if (scope !== undefined) return readScopePids(scope).flatMap(each => byPid.get(each) ?? [])

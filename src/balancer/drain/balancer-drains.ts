@@ -4,7 +4,6 @@ import {
   type Address,
   type Clock,
   formatAddress,
-  groupBy,
   isLoopback,
   type Log,
   MusterError,
@@ -393,7 +392,7 @@ export class BalancerDrains {
     wouldBeDrained: (server: NamedServerStatus) => boolean,
     all = this.#poolServers(),
   ): ServerCounts | undefined {
-    for (const [pool, servers] of groupBy(all, server => server.pool)) {
+    for (const [pool, servers] of Map.groupBy(all, server => server.pool)) {
       const drained = servers.filter(wouldBeDrained).length
       if (drained === 0) continue
       const min = this.#balancer.minServers(pool)
@@ -439,7 +438,7 @@ export class BalancerDrains {
     const suspended = new Set<string>()
     const allDrainedSinceMs = new Map<string, number>()
     const allServers = this.active().length === 0 ? [] : this.#poolServers()
-    for (const [pool, servers] of groupBy(allServers, server => server.pool)) {
+    for (const [pool, servers] of Map.groupBy(allServers, server => server.pool)) {
       if (!this.#shouldSuspendDrains(pool, servers)) continue
       const sinceMs = this.#allDrainedSinceMs.get(pool) ?? nowMs
       allDrainedSinceMs.set(pool, sinceMs)

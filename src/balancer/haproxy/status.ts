@@ -2,7 +2,7 @@
  * Defines a load balancer's status, and derives it from the decisions about servers and from HAProxy's
  * configuration. This file does no I/O.
  */
-import { formatAddress, groupBy } from '../../base/tools/index.ts'
+import { formatAddress } from '../../base/tools/index.ts'
 import { resolveBackendPool } from './backends.ts'
 import { type BalancerConfig, queuePath } from './config/config.ts'
 import type { DriftReport } from './apply/drift.ts'
@@ -118,7 +118,7 @@ export function buildPoolStatuses(sources: StatusSources, onlyPool?: string): Ba
   const pools = Object.keys(layout.config.pools).filter(
     name => name !== NO_SITE_POOL && name === (onlyPool ?? name),
   )
-  const serversByPool = groupBy(decisions.table.all(), ({ wanted }) => wanted.pool)
+  const serversByPool = Map.groupBy(decisions.table.all(), ({ wanted }) => wanted.pool)
   const waiting = requestQueue.countsByPool()
   return pools.map(name => ({
     name,

@@ -1,6 +1,5 @@
 import type { PoolMetrics, TrafficHistory } from '../../cluster/api/index.ts'
 import {
-  groupBy,
   Listeners,
   type Log,
   messageOf,
@@ -205,7 +204,7 @@ export class Metrics {
       poolReadings.timed && poolReadings.earlyEnds,
     )
     this.#backups = serverReadings.backups
-    const timed = groupBy(poolReadings.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
+    const timed = Map.groupBy(poolReadings.timed ?? [], ({ pool, address }) => `${pool} ${address}`)
     const servers = serverReadings.servers.map(server => {
       const responses = timed.get(`${server.pool} ${server.address}`)
       return responses ? { ...server, recentMs: sumOf(responses, 'ms') / responses.length } : server
@@ -215,7 +214,7 @@ export class Metrics {
 
   /** Adds a sample to each pool's series, and drops the series of pools that no longer exist. */
   #updatePoolSeries({ atMs, wallMs, spanMs, pools, noPool, timed = [] }: Sample): void {
-    const responses = groupBy(timed, ({ pool }) => pool)
+    const responses = Map.groupBy(timed, ({ pool }) => pool)
     const before = this.#pools
     this.#pools = new Map()
     for (const [name, pool] of [...pools, [NO_POOL, noPool] as const]) {
@@ -257,7 +256,7 @@ export class Metrics {
       if (isEmpty || atMs - seenAtMs > SERIES_KEPT_MS) this.#servers.delete(key)
       else if (series.times.size > 0) timedCount++
     }
-    for (const [key, responses] of groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {
+    for (const [key, responses] of Map.groupBy(timed, ({ pool, address }) => `${pool} ${address}`)) {
       const series = this.#servers.get(key)?.series
       if (series !== undefined && (series.times.size > 0 || timedCount++ < TIMED_SERVERS_MAX))
         series.addResponses(atMs, responses)

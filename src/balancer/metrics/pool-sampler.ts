@@ -1,4 +1,4 @@
-import { type Clock, groupBy, sumOf } from '../../base/tools/index.ts'
+import { type Clock, sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, BackendTotals, Balancer } from '../haproxy/index.ts'
 import { NO_SITE_POOL } from '../pool/index.ts'
 import { type AccessLogReader, type LoggedRequests, SAMPLE_LINES_MAX } from './access-log-reader.ts'
@@ -72,11 +72,14 @@ export class PoolSampler {
     this.#refused += refused
     const logged = this.#deps.accessLog.read(changes.some(({ hasEarlyEnds }) => hasEarlyEnds))
     this.#hasLog = logged !== undefined
-    const earlyEnds = groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
+    const earlyEnds = Map.groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
     const failuresOf = logged && createFailureLookup(logged, this.#poolOf)
     const failuresByClient = countFailuresPerClient(logged, this.#poolOf)
     const pools = new Map<string, PoolSample>()
-    for (const [pool, rows] of groupBy(changes, ({ backend }) => this.#poolOf(backend) ?? backend)) {
+    for (const [pool, rows] of Map.groupBy(
+      changes,
+      ({ backend }) => this.#poolOf(backend) ?? backend,
+    )) {
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
       pools.set(pool, {
         waiting: now,
@@ -274,7 +277,7 @@ function createFailureLookup({ earlyEnds, errors }: LoggedRequests, poolOf: Pool
     ...earlyEnds.map(request => ({ request, weight: 1 })),
     ...errors.requests.map(request => ({ request, weight: errors.weight })),
   ]
-  const byPool = [...groupBy(weighted, ({ request }) => request.pool)].map(([pool, all]) => {
+  const byPool = [...Map.groupBy(weighted, ({ request }) => request.pool)].map(([pool, all]) => {
     const newest = all.slice(-SAMPLE_LINES_MAX)
     const failures = newest.flatMap(
       ({ request, weight }) => toRequestFailure(request, (weight * all.length) / newest.length) ?? [],
@@ -313,7 +316,7 @@ function extractResponseTimes({ all }: LoggedRequests, poolOf: PoolLookup): Time
     const isGood = status >= 100 && status < 500 && !isFailedGrpcCall(request)
     return isGood && server !== undefined && (ending === '--' || bodyMs !== undefined)
   })
-  return [...groupBy(answered, ({ pool }) => pool)].flatMap(([backend, requests]) => {
+  return [...Map.groupBy(answered, ({ pool }) => pool)].flatMap(([backend, requests]) => {
     const pool = poolOf(backend)
     if (pool === undefined) return []
     return requests.map(request => {

@@ -3,7 +3,6 @@
  * together. The same format is used on disk and between agents.
  */
 import * as z from 'zod'
-import { groupBy } from '../../base/tools/index.ts'
 import { FailureJson, serializeFailure, mergeFailures, type RequestFailure } from './failures.ts'
 import { addToHistogram, type Histogram, HistogramJson, serializeHistogram } from './histogram.ts'
 import type { PoolSample, Sample, TimedResponse } from './sample.ts'
@@ -143,7 +142,7 @@ export function sampleToRollup({
   noPool,
   timed = [],
 }: Sample): Rollup {
-  const responsesByPool = groupBy(timed, ({ pool }) => pool)
+  const responsesByPool = Map.groupBy(timed, ({ pool }) => pool)
   const all = sampleToTally(noPool, []) ?? emptyRequestTotals()
   const tallies = new Map([[ALL_POOLS, all]])
   for (const [pool, sample] of pools) {

@@ -1,4 +1,4 @@
-import { groupBy, MusterError, sumOf } from '../../base/tools/index.ts'
+import { MusterError, sumOf } from '../../base/tools/index.ts'
 import type { AccessRecord, Balancer, LongSessions, ServerCounters } from '../haproxy/index.ts'
 import { isAbortedByServer } from './failures.ts'
 import type { BackupServer, Sample, ServerSample } from './sample.ts'
@@ -143,7 +143,7 @@ export class ServerSampler {
     })
     await this.#listSessions(changes, nowMs, isReloaded)
     const used = changes.filter(change => !isUnusedSlot(change))
-    const groups = groupBy(used, ({ pool, address }) => `${pool} ${address}`)
+    const groups = Map.groupBy(used, ({ pool, address }) => `${pool} ${address}`)
     const backups = listBackupServers(changes)
     this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
     this.#readAtMs = nowMs
@@ -222,7 +222,7 @@ function computeCounterChange(
 
 function listBackupServers(changes: readonly Change[]): BackupServer[] {
   const rows = changes.filter(({ isBackup }) => isBackup)
-  return [...groupBy(rows, ({ pool, server }) => `${pool} ${server}`).values()].map(same => {
+  return [...Map.groupBy(rows, ({ pool, server }) => `${pool} ${server}`).values()].map(same => {
     const { pool, server: name, address, status } = same[0] as Change
     const isUp = /^(UP|no check)/.test(status)
     return { pool, name, address: address || undefined, isUp, requests: sumOf(same, 'responses') }

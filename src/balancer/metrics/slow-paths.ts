@@ -2,7 +2,7 @@
  * Groups slow requests by method and path. All sizes and counts are limited, because clients can
  * request any path.
  */
-import { groupBy, sumOf } from '../../base/tools/index.ts'
+import { sumOf } from '../../base/tools/index.ts'
 import * as z from 'zod'
 import { sanitizedString, wholeNumber } from './failures.ts'
 
@@ -36,11 +36,13 @@ export const SlowPathJson = z
 
 /** Adds up the slow responses of each path. Keeps the `countMax` paths with the highest total time. */
 export function mergeSlowPaths(paths: readonly SlowPath[], countMax: number): SlowPath[] {
-  const merged = [...groupBy(paths, ({ method, path }) => `${method} ${path}`).values()].map(same => ({
-    ...(same[0] as SlowPath),
-    count: sumOf(same, 'count'),
-    totalMs: sumOf(same, 'totalMs'),
-    maxMs: Math.max(...same.map(({ maxMs }) => maxMs)),
-  }))
+  const merged = [...Map.groupBy(paths, ({ method, path }) => `${method} ${path}`).values()].map(
+    same => ({
+      ...(same[0] as SlowPath),
+      count: sumOf(same, 'count'),
+      totalMs: sumOf(same, 'totalMs'),
+      maxMs: Math.max(...same.map(({ maxMs }) => maxMs)),
+    }),
+  )
   return merged.sort((a, b) => b.totalMs - a.totalMs).slice(0, countMax)
 }

@@ -2,7 +2,6 @@
  * Defines the record of an operator's drain, and determines which servers it applies to. The records
  * are stored by `drain/drains.ts`.
  */
-import { groupBy } from '../../base/tools/index.ts'
 import { matchesDrainRecordName, type NamedServer, listDrainRecordNames } from './names.ts'
 
 /** The record that an operator drained a server. */
@@ -47,7 +46,7 @@ export function createDrainedServerFinder<T extends NamedServer>(
   servers: readonly T[],
 ): (drain: Pick<DrainRecord, 'server' | 'pool'>) => T[] {
   const pairs = servers.flatMap(server => listDrainRecordNames(server).map(name => ({ name, server })))
-  const byName = groupBy(pairs, ({ name }) => name)
+  const byName = Map.groupBy(pairs, ({ name }) => name)
   return drain =>
     (byName.get(drain.server) ?? []).flatMap(({ server }) =>
       drainAppliesTo(drain, server) ? [server] : [],

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { backoffMs, groupBy, sumOf } from '../../base/tools/index.ts'
+import { backoffMs, sumOf } from '../../base/tools/index.ts'
 import {
   isBusy,
   NO_TRAFFIC,
@@ -168,7 +168,7 @@ export class OutlierDetection {
     const silentBefore = this.#silentSinceMs
     this.#silentSinceMs = new Map()
     this.#silentPools = []
-    for (const [pool, poolServers] of groupBy(
+    for (const [pool, poolServers] of Map.groupBy(
       monitored.filter(shouldEvaluate),
       ({ wanted }) => wanted.pool,
     )) {
@@ -226,7 +226,7 @@ export class OutlierDetection {
    * traffic.
    */
   setWeights(servers: readonly Server[]): void {
-    for (const pool of groupBy(servers, ({ wanted }) => wanted.pool).values()) {
+    for (const pool of Map.groupBy(servers, ({ wanted }) => wanted.pool).values()) {
       const shares = pool.map(({ key, wanted: { weight } }) => ({
         weight,
         share: this.#slowServers.trafficShareOf(key),
@@ -270,7 +270,7 @@ function shouldEvaluate(server: Readonly<Server>): boolean {
  * rotation. The likely cause is a problem with the network between the members.
  */
 function findMassDisappearances(servers: readonly Readonly<Server>[]): Detection[] {
-  return [...groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
+  return [...Map.groupBy(servers, ({ wanted }) => wanted.pool)].flatMap(([pool, all]) => {
     const hasFailed = (server: Server) =>
       server.liveness === 'failed' &&
       server.decision.targetState === 'ready' &&

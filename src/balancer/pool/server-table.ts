@@ -1,4 +1,4 @@
-import { formatAddress, groupBy } from '../../base/tools/index.ts'
+import { formatAddress } from '../../base/tools/index.ts'
 import { OutlierDetection } from './outlier-detection.ts'
 import { toMemberName } from './names.ts'
 import {
@@ -316,7 +316,7 @@ export class ServerTable {
     inRotationCounts: ReadonlyMap<string, number>,
     nowMs: number,
   ): void {
-    for (const [pool, servers] of groupBy(failed, server => server.wanted.pool)) {
+    for (const [pool, servers] of Map.groupBy(failed, server => server.wanted.pool)) {
       // If half of a pool goes down at once, the likely cause is the network, not the servers.
       const isNetworkFault =
         servers.length > 1 && servers.length * 2 >= (inRotationCounts.get(pool) ?? 0)

@@ -1,5 +1,3 @@
-import { groupBy } from '../../base/tools/index.ts'
-
 export interface SpeedSample {
   readonly key: string
   readonly pool: string
@@ -72,7 +70,7 @@ export class SlowServers {
     }
     if (nowMs < this.#nextComparisonMs) return
     this.#nextComparisonMs = nowMs + COMPARE_EVERY_MS
-    for (const pool of groupBy(samples, sample => sample.pool).values()) this.#comparePool(pool)
+    for (const pool of Map.groupBy(samples, sample => sample.pool).values()) this.#comparePool(pool)
   }
 
   /** Returns the fraction of its usual traffic that a server gets: 1, 0.5 or 0.25. */

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { type Clock, deferred, type Log, messageOf, sleep } from '../../base/tools/index.ts'
+import { type Clock, type Log, messageOf, sleep } from '../../base/tools/index.ts'
 import { type RegisteredInstance, type Registrar, RENEW_MS, TTL_MS } from './registrar.ts'
 
 /** How long an instance is marked as draining in the registry before it is removed. */
@@ -34,7 +34,7 @@ export class RegisteredList {
    */
   #sent: readonly RegisteredInstance[] | undefined
   #wake = new AbortController()
-  #attemptFinished = deferred()
+  #attemptFinished = Promise.withResolvers<void>()
   readonly #running: Promise<void>
 
   constructor(
@@ -129,7 +129,7 @@ export class RegisteredList {
       this.#wake = new AbortController()
       await this.#sendInstances(registrar)
       this.#attemptFinished.resolve()
-      this.#attemptFinished = deferred()
+      this.#attemptFinished = Promise.withResolvers<void>()
       // Rejects when woken early.
       await sleep(this.#clock, this.#computePauseMs(), this.#wake.signal).catch(() => undefined)
     }

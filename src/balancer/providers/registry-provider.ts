@@ -1,6 +1,5 @@
 import {
   backoffMs,
-  deferred,
   formatAddress,
   Listeners,
   messageOf,
@@ -63,7 +62,7 @@ class RegistryProvider implements Provider {
   readonly #losses: LostServers
   readonly #changes: Listeners<readonly PassCause[]>
   readonly #rebuildTimer: TickTimer
-  readonly #firstList = deferred()
+  readonly #firstList = Promise.withResolvers<void>()
   #listing: ServerListing = { unknown: 'it has not answered yet' }
   #listingJson = ''
   /** The last list from the registry. Undefined while calls to the registry fail. */

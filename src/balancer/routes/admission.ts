@@ -2,7 +2,6 @@
  * Decides which routes and servers from container labels a load balancer accepts (docs/decisions/0020).
  * This file does no I/O.
  */
-import { groupBy } from '../../base/tools/index.ts'
 import { balancer } from '../haproxy/config/schema.ts'
 import type { BalancerSettings, FrontendSettings, PoolSettings } from '../haproxy/index.ts'
 import { NO_SITE_POOL, type WantedServer } from '../pool/index.ts'
@@ -142,7 +141,7 @@ function decideClaims(configured: BalancerSettings, facts: AdmissionFacts, names
   const pools = new Map<string, { readonly settings: PoolSettings; readonly key: string }>()
   const admitted = new Set<RouteClaim>()
   const refusals: AdmissionRefusal[] = []
-  for (const [key, replicas] of groupBy(facts.claims, groupKey))
+  for (const [key, replicas] of Map.groupBy(facts.claims, groupKey))
     for (const claim of replicas) {
       const { member, container, pool = '' } = claim
       const { routes, settings } = validateClaim(claim)

@@ -1,4 +1,4 @@
-import { type Address, formatAddress, groupBy, type Log } from '../../base/tools/index.ts'
+import { type Address, formatAddress, type Log } from '../../base/tools/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../haproxy/index.ts'
 import { createAllowedServerTest, serverKey, type WantedServer } from '../pool/index.ts'
 import { type Admission, admitClaims, claimKey, isAdmitted } from './admission.ts'
@@ -202,7 +202,7 @@ export class LabelRoutes<T extends BalancerSettings = BalancerSettings> {
         containers.flatMap(({ ports }) => ports.map(({ address }) => address)),
       ),
     )
-    const weighted = [...groupBy(this.#labeled, ({ pool }) => pool)]
+    const weighted = [...Map.groupBy(this.#labeled, ({ pool }) => pool)]
       .filter(([pool]) => own.pools[pool]?.balance === 'leastconn')
       .filter(([, servers]) => new Set(servers.map(({ weight }) => weight).filter(Boolean)).size > 1)
       .map(([pool]) => ({ code: 'weights-need-load', pool }) as const)

@@ -1,4 +1,3 @@
-import { groupBy } from '../../base/tools/index.ts'
 import { claimKey } from './admission.ts'
 import type { RouteClaim } from './route-group.ts'
 
@@ -23,7 +22,7 @@ export async function findRefusedRoutes(
   const refused = new Map<string, string>()
   if (claims.length === 0 || (await checkClaims([])) !== undefined) return refused
   const accepted: RouteClaim[] = []
-  for (const memberClaims of groupBy(claims, ({ member }) => member).values()) {
+  for (const memberClaims of Map.groupBy(claims, ({ member }) => member).values()) {
     const groups = [memberClaims]
     for (
       let checks = 1, group = groups.shift();

@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { groupBy, Listeners, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
+import { Listeners, type Log, messageOf, type StateFile } from '../../base/tools/index.ts'
 import type { RouteSource } from './label-routes.ts'
 import { groupKey, RouteClaim, RouteGroup, RouteGroups, ROUTES_MAX, word } from './route-group.ts'
 
@@ -93,7 +93,7 @@ export class RouteClaims implements RouteSource {
     // routes keeps its position as long as any member still claims it.
     const places = [...new Set(this.#claims.map(groupKey))]
     const others = this.#claims.filter(claim => claim.member !== member)
-    const byKey = groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)
+    const byKey = Map.groupBy([...others, ...groups.map(group => ({ ...group, member }))], groupKey)
     this.#claims = [...new Set([...places, ...byKey.keys()])].flatMap(key => byKey.get(key) ?? [])
     this.#save()
     this.#changes.notify()

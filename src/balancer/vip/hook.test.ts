@@ -3,7 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
-import { deferred, silentLog, systemClock } from '../../base/tools/index.ts'
+import { silentLog, systemClock } from '../../base/tools/index.ts'
 import { callHook, FailoverHook, type HookRole } from './hook.ts'
 
 const ACTIVE = { isActive: true, isPartitioned: false, claimed: ['DNS'], repeated: ['DNS'] }
@@ -19,7 +19,7 @@ function startHook(domains = ['shop.example.org']) {
   const command = `cd ${folder}; while [ -e slow ]; do sleep 0.02; done; echo $MUSTER_ACTION >last; [ ! -e offline ]`
   const input = { command, env: {}, ip: 'DNS', node: 'lb-1', publicIps: ['203.0.113.10'], domains }
   const clock = new VirtualClock()
-  let ended = deferred()
+  let ended = Promise.withResolvers<void>()
   const hook = new FailoverHook({ clock, log: silentLog, call: callHook, onEnd: () => ended.resolve() })
   onTestFinished(() => hook.stop().then(() => rmSync(folder, { recursive: true })))
   const last = () => readFileSync(join(folder, 'last'), 'utf8').trim()
@@ -34,7 +34,7 @@ function startHook(domains = ['shop.example.org']) {
      * @returns the elapsed seconds and the call's action, such as `10 activate`
      */
     next: async (role: HookRole): Promise<string> => {
-      ended = deferred()
+      ended = Promise.withResolvers<void>()
       let seconds = 0
       for (; !hook.callIfDue(input, role); seconds++) clock.advance(1_000)
       await ended.promise

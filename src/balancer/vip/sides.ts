@@ -2,7 +2,6 @@
  * Determines which domains each side of a network partition can serve (docs/decisions/0075). Does no
  * I/O.
  */
-import { groupBy } from '../../base/tools/index.ts'
 
 /**
  * The hosts that one pool depends on to serve requests. Hosts are identified by their IP addresses in
@@ -65,7 +64,7 @@ export function comparePartitionSides(
   const routes = pools.flatMap(pool =>
     (pool.names.length > 0 ? pool.names : [`pool ${pool.pool}`]).map(name => ({ name, pool })),
   )
-  const all = [...groupBy(routes, ({ name }) => name)].map(([name, domainRoutes]) => {
+  const all = [...Map.groupBy(routes, ({ name }) => name)].map(([name, domainRoutes]) => {
     const states = domainRoutes.map(({ pool }) => classifyPool(pool, isReachableLocally))
     const isLacking = states.includes('lacking')
     const isThere = domainRoutes.every(({ pool }) => couldServePool(pool, mayBeReachableRemotely))

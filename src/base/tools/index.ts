@@ -79,7 +79,6 @@ export {
   shorten,
   toOneLine,
 } from './format.ts'
-export { groupBy } from './group-by.ts'
 export { JobQueue } from './job-queue.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
@@ -114,7 +113,7 @@ export {
 } from './secrets.ts'
 export { sumOf } from './sum-of.ts'
 export { TickTimer } from './tick-timer.ts'
-export { deferred, withTimeout } from './timeout.ts'
+export { withTimeout } from './timeout.ts'
 export { VERSION } from './version.ts'
 export {
   canModifyEntry,

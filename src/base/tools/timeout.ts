@@ -1,25 +1,5 @@
 import type { Clock } from './clock.ts'
 
-export interface Deferred<T = void> {
-  readonly promise: Promise<T>
-  readonly resolve: (value: T) => void
-  readonly reject: (failure: Error) => void
-}
-
-/**
- * Returns a promise together with its `resolve` and `reject` functions, like `Promise.withResolvers` in
- * Node 22.
- */
-export function deferred<T = void>(): Deferred<T> {
-  let resolve: (value: T) => void = () => undefined
-  let reject: (failure: Error) => void = () => undefined
-  const promise = new Promise<T>((onResolve, onReject) => {
-    resolve = onResolve
-    reject = onReject
-  })
-  return { promise, resolve, reject }
-}
-
 export interface TimeoutOptions {
   readonly clock: Clock
   readonly timeoutMs: number
@@ -31,7 +11,7 @@ export interface TimeoutOptions {
 /** Waits for a promise. After a timeout or an abort, throws what `timeoutError` returns. */
 export async function withTimeout<T>(awaited: Promise<T>, options: TimeoutOptions): Promise<T> {
   const { clock, timeoutMs, signal, timeoutError } = options
-  const stopped = deferred<never>()
+  const stopped = Promise.withResolvers<never>()
   const onAbort = () => stopped.reject(timeoutError('aborted'))
   const timer = clock.after(timeoutMs, () => stopped.reject(timeoutError('timeout')))
   signal.addEventListener('abort', onAbort, { once: true })

@@ -11,7 +11,7 @@ import {
   toHostLabel,
   splitAnswer,
 } from '../../application/index.ts'
-import { formatBytes, groupBy, joinNames } from '../../base/tools/index.ts'
+import { formatBytes, joinNames } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
 import {
   compareImportance,
@@ -82,7 +82,7 @@ export async function offerToKeepFiles(
 ): Promise<string[] | undefined> {
   const document = parseDocument(readFileSync(APPLICATION_FILE, 'utf8'))
   const tokens: string[] = []
-  for (const [name, serviceReports] of groupBy(found, ({ advice }) => advice?.service)) {
+  for (const [name, serviceReports] of Map.groupBy(found, ({ advice }) => advice?.service)) {
     const settings = document.getIn(['services', name])
     const service = application.services.find(each => each.name === name)
     if (!isMap(settings) || service === undefined) return undefined
@@ -118,7 +118,7 @@ async function askWhichFilesToKeep(
 ): Promise<Answer | undefined> {
   const { name, hosts } = service
   const sorted = found.flatMap(({ paths }) => paths).sort(compareImportance)
-  const paths = [...groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
+  const paths = [...Map.groupBy(sorted, ({ path }) => path).values()].flatMap(same => same.slice(0, 1))
   const labels = paths.map(formatPathWithSize)
   const more = labels.length > PATHS_SHOWN_MAX ? [`and ${labels.length - PATHS_SHOWN_MAX} more`] : []
   const risk = findRiskOfKeepingFiles(service, found)

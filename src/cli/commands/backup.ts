@@ -1,4 +1,4 @@
-import { groupBy, messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
+import { messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
 import { mergeSnapshotCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
@@ -38,8 +38,8 @@ and the application has written no data outside its volumes.`,
     for (const problem of report.problems) problems.add(problem)
     const all = mergeSnapshotCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
-    const latest = [...groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(same =>
-      same.slice(0, 1),
+    const latest = [...Map.groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(
+      same => same.slice(0, 1),
     )
     const snapshots = (options.list ? all : latest)
       .toReversed()

@@ -3,7 +3,6 @@ import {
   alertText,
   bySeverity,
   formatAge,
-  groupBy,
   ifKnown,
   isFault,
   printable,
@@ -23,7 +22,7 @@ export function headlineText({ headline, status }: Summary): string {
  */
 export function alertsText(alerts: readonly Alert[], nowMs: number): string {
   const shown = alerts.filter(({ isInhibited }) => !isInhibited).toSorted(bySeverity)
-  const lines = [...groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
+  const lines = [...Map.groupBy(shown, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
     alike => {
       const more = alike.length - SIMILAR_ALERTS_MAX
       const rest =

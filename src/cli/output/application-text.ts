@@ -13,7 +13,7 @@ import {
   type RequestCounts,
   type ScheduleReport,
 } from '../../cluster/api/index.ts'
-import { formatNumber, groupBy, printable } from '../../base/tools/index.ts'
+import { formatNumber, printable } from '../../base/tools/index.ts'
 import type { VolumeList } from '../../replicas/applications/responses.ts'
 import { alertsText, headlineText } from './alerts-text.ts'
 import { volumesText } from './data-text.ts'
@@ -79,8 +79,8 @@ function formatRequestCounts({ requests, failed, clientErrors, times }: RequestC
 /** Returns the table rows for a service. Replicas with the same state and the same note share a row. */
 function formatServiceRows({ name, replicas }: ReportService): string[][] {
   if (replicas.length === 0) return [[name, 'none', '-']]
-  return [...groupBy(replicas, ({ state, note }) => `${state} ${note}`).values()].map(alike => {
-    const hosts = [...groupBy(alike, ({ host }) => host)].map(([host, { length }]) =>
+  return [...Map.groupBy(replicas, ({ state, note }) => `${state} ${note}`).values()].map(alike => {
+    const hosts = [...Map.groupBy(alike, ({ host }) => host)].map(([host, { length }]) =>
       length === 1 ? host : `${host} (${length})`,
     )
     const { state, note } = alike[0] ?? {}

@@ -2,7 +2,6 @@
  * Formats the health report in the Prometheus text format:
  * https://prometheus.io/docs/instrumenting/exposition_formats/
  */
-import { groupBy } from '../../base/tools/index.ts'
 import type {
   HealthReport,
   ReportAddress,
@@ -71,7 +70,7 @@ export function formatPrometheusMetrics(
     formatMetric(
       'alerts',
       'Number of alerts that are firing in the cluster.',
-      [...groupBy(report.alerts, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
+      [...Map.groupBy(report.alerts, ({ code, severity }) => `${code} ${severity}`).values()].flatMap(
         same => same.map(({ code, severity }): Sample => [{ code, severity }, same.length]),
       ),
     ),

@@ -1,4 +1,4 @@
-import { componentLog, deferred, type Deps, Scope } from '../../base/tools/index.ts'
+import { componentLog, type Deps, Scope } from '../../base/tools/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { NodeSettings } from './schema.ts'
 import { type JoinOperations, keepJoined, buildClusterView } from '../../gossip/joining/index.ts'
@@ -21,7 +21,7 @@ export async function tryJoinDuringStartup(
   deps: Omit<JoiningDeps, 'onJoined' | 'whenReady'>,
 ): Promise<void> {
   await using scope = new Scope()
-  const { promise: ended, resolve: end } = deferred()
+  const { promise: ended, resolve: end } = Promise.withResolvers<void>()
   const timer = deps.clock.after(JOIN_EARLY_MS_MAX, end)
   scope.defer(() => timer.cancel())
   scope.run(signal => joinAndStayJoined(config, { ...deps, onJoined: end }, signal))

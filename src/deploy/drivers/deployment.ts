@@ -4,7 +4,7 @@
  */
 import { join } from 'node:path'
 import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
-import { assert, groupBy, joinNames, messageOf } from '../../base/tools/index.ts'
+import { assert, joinNames, messageOf } from '../../base/tools/index.ts'
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
 import { isRunningBalancer } from '../plan/balancers.ts'
 import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
@@ -387,7 +387,7 @@ export class Deployment implements DeployDriver, Disposable {
 
   async #swapVolumes({ transfers, input }: StepOf<'swap'>): Promise<void> {
     this.ignoreInterrupt()
-    for (const [host, hostTransfers] of groupBy(transfers, ({ to }) => to)) {
+    for (const [host, hostTransfers] of Map.groupBy(transfers, ({ to }) => to)) {
       const volumes = hostTransfers.map(({ volume, source, replacedGeneration: generation }) => ({
         volume,
         generation,

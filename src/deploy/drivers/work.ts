@@ -1,7 +1,7 @@
 /** The context and helpers that all the drivers of one command share. */
 import { homedir } from 'node:os'
 import { join } from 'node:path'
-import { groupBy, messageOf } from '../../base/tools/index.ts'
+import { messageOf } from '../../base/tools/index.ts'
 import { findSecrets, type Request, type Secret } from '../plan/secrets.ts'
 import type { Remark, MessageContext } from '../plan/sentences.ts'
 import type { Operation, RequestFor, ResponseFor } from '../protocol/operations.ts'
@@ -77,7 +77,7 @@ export async function runOnEachHost<Item extends string | { readonly host: strin
   )
   if (failures.length === 0)
     return results.flatMap(result => (result.status === 'fulfilled' ? [result.value] : []))
-  const texts = [...groupBy(failures, ({ cause }) => messageOf(cause))].map(
+  const texts = [...Map.groupBy(failures, ({ cause }) => messageOf(cause))].map(
     ([message, same]) => `${same.map(({ host }) => host).join(', ')}: ${message}`,
   )
   throw new Error(texts.join('\n'), { cause: failures[0]?.cause })

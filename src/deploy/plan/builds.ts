@@ -15,7 +15,6 @@ import {
   listSitePaths,
   withAddresses,
 } from '../../application/index.ts'
-import { groupBy } from '../../base/tools/index.ts'
 import { isDatabase } from '../../replicas/applications/index.ts'
 import { type Origin, releaseNameOf, type Volume } from '../../replicas/applications/schema.ts'
 import { planBuildDatabases } from './build-databases.ts'
@@ -105,7 +104,7 @@ function* planTrees(
   const buildHosts = listBuildHosts(site.application, intent.skipped)
   const trees: Origin['trees'] = {}
   const steps: Step[] = []
-  for (const [part, needs] of groupBy(
+  for (const [part, needs] of Map.groupBy(
     listNeededReleaseParts(site, withBackupHosts(addressed.application)),
     need => need.part,
   )) {

@@ -3,7 +3,6 @@
  * been written to. This happens if each host received a deploy while the other was skipped. Only the
  * operator can decide which copy to keep.
  */
-import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import { buildVolumeConsent, type ConsentContext, isConsentGiven } from './consent.ts'
 import type { Facts, Member } from './facts.ts'
@@ -45,7 +44,7 @@ export function findDivergedCopies(
     members
       .flatMap(({ agent }) => agent.volumes.volumes)
       .some(({ name, ip, deploy }) => name === copy.name && ip === copy.ip && deploy === newest)
-  return [...groupBy(volumes, ({ name }) => name).values()].flatMap(same => {
+  return [...Map.groupBy(volumes, ({ name }) => name).values()].flatMap(same => {
     // Several copies can be marked as current: if the latest deploy reached no load balancer, the load
     // balancers still consider an older copy current.
     const currents = same.filter(({ isCurrent }) => isCurrent)

@@ -7,7 +7,6 @@ import {
   chooseReleasePartForProcesses,
   parseRuntimePackageName,
 } from '../../application/index.ts'
-import { groupBy } from '../../base/tools/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { System } from '../protocol/survey.ts'
 import { checkBalancerClaims } from './balancers.ts'
@@ -61,7 +60,7 @@ function* checkSameCluster(hosts: readonly HostFacts[]): RuleResults {
     return yield { code: 'two-clusters', hosts: labelsOf([first, otherClusterMember]) }
   if (hosts.length > 1 && first.agent.clusterKey === undefined)
     yield { code: 'no-cluster-key', host: first.label }
-  for (const [node, same] of groupBy(members, ({ agent }) => agent.node))
+  for (const [node, same] of Map.groupBy(members, ({ agent }) => agent.node))
     if (same.length > 1) yield { code: 'same-member', hosts: labelsOf(same), node }
 }
 

@@ -1,6 +1,5 @@
 /** Merges the hosts' records of an application's volumes. */
 import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
-import { groupBy } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
 
@@ -63,7 +62,7 @@ export function mergeKnownVolumes(
       filledBy: hasUndone(volume) ? undefined : volume.filledBy,
       isCurrent: deploy >= newest,
     }))
-  return [...groupBy(known, ({ name, host }) => `${name} ${host}`).values()].flatMap(
+  return [...Map.groupBy(known, ({ name, host }) => `${name} ${host}`).values()].flatMap(
     same => same.find(({ isTrusted, isCurrent }) => isTrusted && isCurrent) ?? same.slice(0, 1),
   )
 }

@@ -4,7 +4,6 @@
  * repositories aren't needed. A problem with a neighbor never stops this deploy.
  */
 import { recreateApplication } from '../../application/index.ts'
-import { groupBy } from '../../base/tools/index.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
 import { listAffectedDatabases } from '../../replicas/applications/index.ts'
 import type { ApplicationSummary } from '../protocol/survey.ts'
@@ -58,7 +57,7 @@ function listOtherApplications(site: Pick<Site, 'application' | 'members' | 'tru
     .flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
     .filter(({ hasRoutes }) => hasRoutes)
   const known = [...routed, ...members.flatMap(({ agent }) => agent.applications)]
-  return [...groupBy(known, ({ name }) => name).values()].flatMap(([summary]) =>
+  return [...Map.groupBy(known, ({ name }) => name).values()].flatMap(([summary]) =>
     summary === undefined || summary.name === application.name
       ? []
       : {

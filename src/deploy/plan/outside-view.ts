@@ -8,7 +8,6 @@ import {
   type AlertType,
   type AlertTypes,
   bySeverity,
-  groupBy,
   ifKnown,
   isFault,
   say,
@@ -190,7 +189,7 @@ export function findClosedPorts(tried: readonly TriedPort[]): ClosedPorts[] {
   const kindOf = ({ ip, port }: TriedPort) => `${ip.includes(':')} ${port}`
   const open = tried.filter(({ isOpen }) => isOpen).map(kindOf)
   const closed = tried.filter(each => !each.isOpen && open.includes(kindOf(each)))
-  return [...groupBy(closed, ({ ip }) => ip)].map(([ip, own]) => ({
+  return [...Map.groupBy(closed, ({ ip }) => ip)].map(([ip, own]) => ({
     host: own[0]?.host ?? ip,
     ip,
     ports: own.map(({ port }) => port),
@@ -247,5 +246,5 @@ function toAlert(condition: OutsideAlert, application: string): Alert {
 function deduplicateAlerts(alerts: readonly Alert[]): Alert[] {
   const quotesIn = ({ next }: Alert) => unquoteAgentMessages(next.advice).sources.length
   const sorted = alerts.toSorted((a, b) => bySeverity(a, b) || quotesIn(a) - quotesIn(b))
-  return [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
+  return [...Map.groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
 }

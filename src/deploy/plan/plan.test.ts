@@ -5,7 +5,6 @@
 import { expect, test } from 'vitest'
 import { DB, type ModelCommand, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import type { LanguageName } from '../../application/index.ts'
-import { groupBy } from '../../base/tools/index.ts'
 import type { Agent, System } from '../protocol/survey.ts'
 import { findBalancersToKeep } from './balancers.ts'
 import type { Facts } from './facts.ts'
@@ -1236,7 +1235,7 @@ function codeOf(remark: Remark): string {
 }
 
 function kindsOf({ steps }: Plan): string {
-  return [...groupBy(steps, ({ kind }) => kind)]
+  return [...Map.groupBy(steps, ({ kind }) => kind)]
     .map(([kind, same]) => [kind, ...same.flatMap(step => ('host' in step ? step.host : []))].join(' '))
     .join(', ')
 }

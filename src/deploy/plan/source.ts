@@ -1,6 +1,6 @@
 /** The rules about the code and secrets that a deploy sends. */
 import { posix } from 'node:path'
-import { groupBy, hostOf } from '../../base/tools/index.ts'
+import { hostOf } from '../../base/tools/index.ts'
 import { flattenSettings, listProgramsInSettings } from '../../config/index.ts'
 import { FileSchema } from '../../config/schema.ts'
 import {
@@ -42,7 +42,7 @@ export function* checkSource(
     const path = program.includes('/') ? undefined : source.files.find(isMeant)
     if (path !== undefined) yield { code: 'hook-without-path', setting, program, path }
   }
-  for (const [variable, [first]] of groupBy(unset, each => each.variable)) {
+  for (const [variable, [first]] of Map.groupBy(unset, each => each.variable)) {
     const { setting = [] } = first ?? {}
     yield {
       code: 'variable-unset',

@@ -2,14 +2,7 @@
  * The messages that describe the steps of a plan, and the events during the switch to a new release.
  */
 import { parseRuntimePackageName } from '../../application/index.ts'
-import {
-  formatCount,
-  groupBy,
-  hostOf,
-  printable,
-  printableLine,
-  splitDomain,
-} from '../../base/tools/index.ts'
+import { formatCount, hostOf, printable, printableLine, splitDomain } from '../../base/tools/index.ts'
 import { joinNames } from '../../base/tools/sentences.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
@@ -135,7 +128,7 @@ export function preDeployLines(event: PreDeployEvent): string[] {
  */
 export function canaryCheckLines({ domains, traffic, requests, errors }: CanarySummary): string[] {
   const domainLines = [
-    ...groupBy(domains, ({ name, status }) => `${status} ${splitDomain(name).path}`).values(),
+    ...Map.groupBy(domains, ({ name, status }) => `${status} ${splitDomain(name).path}`).values(),
   ].map(alike => {
     const { path } = splitDomain(alike[0]?.name ?? '')
     const page = `GET ${path}/ of ${joinNames(alike.map(({ name }) => `"${hostOf(name)}"`))}`

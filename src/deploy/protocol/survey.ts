@@ -6,7 +6,7 @@ import coerce from 'semver/functions/coerce.js'
 import * as z from 'zod'
 import { APPLICATION_KEYS } from '../../application/index.ts'
 import { listPublicDomains } from '../../balancer/haproxy/index.ts'
-import { groupBy, MusterError } from '../../base/tools/index.ts'
+import { MusterError } from '../../base/tools/index.ts'
 import { poolName } from '../../base/tools/schema.ts'
 import { ApplicationReport } from '../../cluster/api/responses/applications.ts'
 import { service } from '../../host/supervisor/schema.ts'
@@ -244,7 +244,7 @@ export function parseResponse<Schema extends z.ZodType>(
  * @throws InvalidResponseError if the output is invalid
  */
 export function parseSystemSurvey(output: string, languages: readonly string[]): System {
-  const lines = groupBy(
+  const lines = Map.groupBy(
     output.split('\n').map(line => line.split(' ')),
     ([key]) => key,
   )

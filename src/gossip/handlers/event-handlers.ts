@@ -1,7 +1,6 @@
 import {
   type Clock,
   componentLog,
-  groupBy,
   type Log,
   messageOf,
   type RunningScript,
@@ -208,7 +207,7 @@ function buildScriptQueues(
   options: EventHandlersOptions,
   existing: readonly ScriptQueue[],
 ): ScriptQueue[] {
-  return [...groupBy(specs, ({ script }) => script)].map(([script, sameScript]) => {
+  return [...Map.groupBy(specs, ({ script }) => script)].map(([script, sameScript]) => {
     const queue = existing.find(old => old.script === script) ?? new ScriptQueue(script, options)
     queue.filters = sameScript.flatMap(({ filters }) => filters)
     return queue

@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { type Clock, groupBy, type Log, messageOf, type Timer } from '../../base/tools/index.ts'
+import { type Clock, type Log, messageOf, type Timer } from '../../base/tools/index.ts'
 import {
   type Serf,
   TAGS_BYTES_MAX,
@@ -333,7 +333,7 @@ export class NodeTags {
       spec => (spec.scale ? spec.pool : toServiceEndpoint(spec)?.pool) ?? [],
     )
     const pools = new Map(configured.map(pool => [pool, '']))
-    for (const [pool, endpoints] of groupBy([...running, ...labeled], ({ pool }) => pool)) {
+    for (const [pool, endpoints] of Map.groupBy([...running, ...labeled], ({ pool }) => pool)) {
       const up = endpoints.flatMap(({ state, weight, ...endpoint }) =>
         state === 'down' ? [] : { ...endpoint, state, weight: weight === 1 ? undefined : weight },
       )

@@ -2,7 +2,6 @@
  * Converts log records to the JSON form of OpenTelemetry's `ExportLogsServiceRequest`. Attribute names
  * follow OpenTelemetry's semantic conventions.
  */
-import { groupBy } from '../../base/tools/index.ts'
 import type { LogRecord, RequestFields } from './record.ts'
 
 /** OpenTelemetry's number and name for each severity of syslog (Logs Data Model, appendix B). */
@@ -21,7 +20,7 @@ type Attributes = Readonly<Record<string, string | number | undefined>>
 
 /** Returns the body of a request, for `JSON.stringify`. The records of each log keep their order. */
 export function toOtlp(records: readonly LogRecord[]) {
-  const logs = groupBy(records, record => `${buildInstanceId(record)} ${record.service}`)
+  const logs = Map.groupBy(records, record => `${buildInstanceId(record)} ${record.service}`)
   return { resourceLogs: [...logs.values()].map(toResourceLogs) }
 }
 

@@ -1,4 +1,4 @@
-import { groupBy, HOST_REPLICAS_MAX, memoize } from '../../base/tools/index.ts'
+import { HOST_REPLICAS_MAX, memoize } from '../../base/tools/index.ts'
 import {
   type ServiceOwner,
   replicaName,
@@ -135,7 +135,7 @@ export class WantedServices {
   }
 
   #rebuildWantedSpecs(owner: ServiceOwner): void {
-    const replicas = groupBy([...this.#replicas], name => name.replace(/\.\d+$/, ''))
+    const replicas = Map.groupBy([...this.#replicas], name => name.replace(/\.\d+$/, ''))
     const unscheduled = this.configured(owner).filter(({ schedule }) => schedule === undefined)
     const wanted = unscheduled.flatMap(spec =>
       spec.scale === undefined

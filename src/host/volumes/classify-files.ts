@@ -2,7 +2,6 @@
  * Classifies the files that a service wrote outside its volumes, and groups those that are data. This
  * file does no I/O.
  */
-import { groupBy } from '../../base/tools/index.ts'
 import { isWithin } from './mounts.ts'
 
 /** A directory or single file in which a service wrote data outside its volumes. */
@@ -104,7 +103,7 @@ export function groupDataFiles(
     named.kept.find(directory => isWithin(directory, file)) ??
     chooseDirectory(listParentDirectories(file)) ??
     file
-  const groups = groupBy(files.filter(isData).sort(), file => pathOf(stripSqliteSuffix(file)))
+  const groups = Map.groupBy(files.filter(isData).sort(), file => pathOf(stripSqliteSuffix(file)))
   return [...groups].map(([path, groupFiles]) => {
     const sorted = groupFiles.toSorted((a, b) => compareImportance({ example: a }, { example: b }))
     const [example = ''] = sorted

@@ -1,5 +1,4 @@
 /** Describes and formats the lines of an imported file that don't keep their meaning in Muster. */
-import { groupBy } from '../../base/tools/index.ts'
 
 /**
  * The effect of a difference on the imported programs.
@@ -37,9 +36,9 @@ const TEXT_CHARS_MAX = 100
  * together, with the advice below them.
  */
 export function differencesText(differences: readonly ImportDifference[]): string {
-  const byEffect = groupBy(differences, ({ effect }) => effect)
+  const byEffect = Map.groupBy(differences, ({ effect }) => effect)
   const parts = Object.entries(HEADINGS).flatMap(([effect, heading]) => {
-    const groups = groupBy(byEffect.get(effect as ImportEffect) ?? [], ({ advice }) => advice)
+    const groups = Map.groupBy(byEffect.get(effect as ImportEffect) ?? [], ({ advice }) => advice)
     const texts = [...groups].map(([advice, group]) => `${formatDifferenceLines(group)}\n    ${advice}`)
     return texts.length === 0 ? [] : [`${heading}\n${texts.join('\n')}\n`]
   })

@@ -1,7 +1,6 @@
 import { setImmediate } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { VirtualClock } from '../../../test/simulator/virtual-clock.ts'
-import { deferred } from '../../base/tools/index.ts'
 import { RefusedError } from '../../cluster/api/index.ts'
 import { Application, type ApplicationDeps } from './application.ts'
 import type { ReleaseSet } from './release-set.ts'
@@ -56,7 +55,7 @@ test('a host that is about to complete a deploy is not considered outdated', asy
 })
 
 test('a host that is slow to switch releases says so, keeps its lease, and reports a failure that happens later', async () => {
-  const reload = deferred()
+  const reload = Promise.withResolvers<void>()
   const { application, next, clock } = booted({
     apply: releaseSet => (releaseSet?.tried ? reload.promise : Promise.resolve()),
   })

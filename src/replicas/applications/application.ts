@@ -1,5 +1,5 @@
 import { isDeepStrictEqual } from 'node:util'
-import { type Clock, deferred, isPlausibleTime, JobQueue, messageOf } from '../../base/tools/index.ts'
+import { type Clock, isPlausibleTime, JobQueue, messageOf } from '../../base/tools/index.ts'
 import {
   type ApplicationReport,
   RefusedError,
@@ -225,7 +225,7 @@ export class Application {
         : { request, end: this.#queue.run(() => this.#applyLeaseRequest(request)) }
     this.#steps.set(stage, step)
     const forget = () => this.#steps.get(stage) === step && this.#steps.delete(stage)
-    const late = deferred<boolean>()
+    const late = Promise.withResolvers<boolean>()
     const timer = clock.after(RESPONSE_DEADLINE_MS, () => late.resolve(false))
     try {
       return await Promise.race([step.end.then(forget).then(() => true), late.promise])

@@ -2,7 +2,7 @@
  * Describes what would be lost if a single host failed. This isn't reported as a fault, because running
  * on one host is a legitimate choice. This file does no I/O.
  */
-import { formatCount, groupBy, hostOf, joinNames } from '../../base/tools/index.ts'
+import { formatCount, hostOf, joinNames } from '../../base/tools/index.ts'
 import type { VolumeReport } from '../../cluster/api/index.ts'
 import type { Release } from './schema.ts'
 
@@ -38,8 +38,8 @@ export function describeSinglePointsOfFailure(
   const losses = [...releases].flatMap(([name, release]) =>
     listHostFailureLosses(name, release, hasFailover, copies),
   )
-  return [...groupBy(losses, ({ host }) => host)].map(([host, hostLosses]) => {
-    const parts = [...groupBy(hostLosses, ({ effect }) => effect)].map(([effect, same]) => {
+  return [...Map.groupBy(losses, ({ host }) => host)].map(([host, hostLosses]) => {
+    const parts = [...Map.groupBy(hostLosses, ({ effect }) => effect)].map(([effect, same]) => {
       const names = same.map(({ what }) => what)
       const shown = names.length > NAMED_MAX ? [...names.slice(0, NAMED_MAX - 1), 'others'] : names
       return `${joinNames(shown)} ${names.length > 1 ? 'are' : 'is'} ${effect}`

@@ -1,5 +1,4 @@
 /** Determines which hosts an application's requests depend on. This file does no I/O. */
-import { groupBy } from '../../base/tools/index.ts'
 import { toFullName } from '../../cluster/tags/tags.ts'
 import type { Release } from './schema.ts'
 
@@ -32,7 +31,7 @@ export function computeTopology(
   const backing = ipsOf(
     services.filter(({ name, hasAddress }) => hasAddress ?? Object.hasOwn(ports, name)),
   )
-  const byPool = groupBy(services, ({ name, written }) =>
+  const byPool = Map.groupBy(services, ({ name, written }) =>
     toFullName(application, written.settings.pool ?? name),
   )
   const pools = [...byPool].map(([pool, poolServices]) => {

@@ -3,7 +3,7 @@
  * (docs/decisions/0073). This file does no I/O.
  */
 import { posix } from 'node:path'
-import { groupBy, splitDomain } from '../../base/tools/index.ts'
+import { splitDomain } from '../../base/tools/index.ts'
 import {
   DATA_DIR,
   type DataMount,
@@ -98,7 +98,7 @@ export function isSameVolume(a: VolumeUse, b: VolumeUse): boolean {
  * doesn't depend on the order in `muster.yaml`.
  */
 export function mergeVolumeUses(uses: readonly VolumeUse[]): VolumeUse[] {
-  return [...groupBy(uses, ({ name, host }) => `${name} ${host}`)]
+  return [...Map.groupBy(uses, ({ name, host }) => `${name} ${host}`)]
     .sort(([a], [b]) => (a < b ? -1 : 1))
     .map(([, same]) => {
       const [{ name, host }] = same as [VolumeUse]
@@ -147,10 +147,13 @@ function listVolumeUsers(declared: DeclaredService): [volume: string, user: Volu
     return data
       ? [[DATA_DIR, { service, paths: listDataPaths(declared), publicData, executableData }]]
       : []
-  return [...groupBy(listWritableMounts(declared), ({ volume }) => volume)].map(([volume, mounts]) => {
-    const paths = mounts.map(({ target }) => target)
-    const { PGDATA } = mounts.some(isDatabaseServerMount) ? envOf(settings) : {}
-    const pgData = PGDATA && !paths.includes(normalizePath(PGDATA)) ? normalizePath(PGDATA) : undefined
-    return [volume, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
-  })
+  return [...Map.groupBy(listWritableMounts(declared), ({ volume }) => volume)].map(
+    ([volume, mounts]) => {
+      const paths = mounts.map(({ target }) => target)
+      const { PGDATA } = mounts.some(isDatabaseServerMount) ? envOf(settings) : {}
+      const pgData =
+        PGDATA && !paths.includes(normalizePath(PGDATA)) ? normalizePath(PGDATA) : undefined
+      return [volume, { service, paths, pgData, isDatabase: isDatabase(declared) || undefined }]
+    },
+  )
 }

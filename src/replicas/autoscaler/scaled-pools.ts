@@ -1,5 +1,4 @@
 /** Finds the pools that a load balancer scales, based on its settings and the members' tags. */
-import { groupBy } from '../../base/tools/index.ts'
 import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { PoolSettings } from '../../balancer/haproxy/index.ts'
 import type { LocalReplicas } from '../../cluster/tags/local-replicas.ts'
@@ -41,9 +40,9 @@ export function listScaledPools(
         local,
       })),
     )
-  const byPool = groupBy(locals, ({ local }) => local.pool)
+  const byPool = Map.groupBy(locals, ({ local }) => local.pool)
   return Object.entries(pools).flatMap(([name, settings]): ScaledPool | [] => {
-    const services = [...groupBy(byPool.get(name) ?? [], ({ service }) => service)]
+    const services = [...Map.groupBy(byPool.get(name) ?? [], ({ service }) => service)]
       .map(([service, all]) => mergeServiceHosts(service, all))
       .sort((a, b) => (a.service < b.service ? -1 : 1))
     const conflictOf = (first: string | undefined, others: typeof services) =>

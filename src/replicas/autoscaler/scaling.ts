@@ -1,11 +1,4 @@
-import {
-  type Clock,
-  groupBy,
-  Listeners,
-  type Log,
-  messageOf,
-  type Scope,
-} from '../../base/tools/index.ts'
+import { type Clock, Listeners, type Log, messageOf, type Scope } from '../../base/tools/index.ts'
 import {
   toBalancerAnnouncement,
   listHostsWithService,
@@ -174,7 +167,7 @@ export class Scaling {
   async #processSample({ pools, servers, spanMs, serverSpanMs }: Sample): Promise<void> {
     const { balancer, counts, serf } = this.#deps
     if (serverSpanMs > 0) this.#servers = servers
-    const serversOf = groupBy(this.#servers, ({ pool }) => pool)
+    const serversOf = Map.groupBy(this.#servers, ({ pool }) => pool)
     const localCounts = new Map<string, PoolCounts>()
     for (const [name, scaler] of this.#scalers) {
       const options = { spanMs, concurrency: scaler.concurrency() }

@@ -2,7 +2,7 @@
  * Decides which snapshots to keep, and how the backups of a host's applications share its disk. Does no
  * I/O.
  */
-import { groupBy, sumOf } from '../../base/tools/index.ts'
+import { sumOf } from '../../base/tools/index.ts'
 import { DAY_MS, HOUR_MS } from './rules.ts'
 import type { Snapshot } from './schema.ts'
 
@@ -55,9 +55,9 @@ export function computeMinFreeBytes({ totalBytes, freeBytes }: Disk): number {
  * snapshot of each volume are always kept.
  */
 export function findExpiredSnapshots(policy: Policy, snapshots: readonly Snapshot[]): Snapshot[] {
-  return [...groupBy(snapshots, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(all => {
+  return [...Map.groupBy(snapshots, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(all => {
     const lastOfEach = (period: keyof Policy) =>
-      [...groupBy(all, ({ storedMs }) => Math.floor(storedMs / PERIODS_MS[period])).values()].map(
+      [...Map.groupBy(all, ({ storedMs }) => Math.floor(storedMs / PERIODS_MS[period])).values()].map(
         ([last]) => last,
       )
     const kept = (Object.keys(policy) as (keyof Policy)[]).flatMap(period =>

@@ -1,5 +1,4 @@
 /** Detects dead hosts sooner than gossip, which takes at least 7 seconds. */
-import { groupBy } from '../../base/tools/index.ts'
 import type { Pass } from './pass.ts'
 import { FlapDetector } from './flap-detector.ts'
 import { isSameLocalReplicas, type PlacementInput } from './placement-input.ts'
@@ -70,7 +69,7 @@ export class PeerLiveness {
       pass.wakeAt(probe.nextAtMs)
       due.push(peer)
     }
-    for (const [service, peers] of groupBy(due, peer => this.#findSharedService(peer))) {
+    for (const [service, peers] of Map.groupBy(due, peer => this.#findSharedService(peer))) {
       const names = peers.map(peer => peer.name)
       // A probe is a request for the peer's local replicas of one service. If the peer is a load
       // balancer that shares no service with this host, any service will do, because the peer still

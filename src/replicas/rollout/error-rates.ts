@@ -1,4 +1,4 @@
-import { formatCount, groupBy, sumOf } from '../../base/tools/index.ts'
+import { formatCount, sumOf } from '../../base/tools/index.ts'
 import type { Visit } from './responses.ts'
 import { isError, Visits } from './visits.ts'
 
@@ -96,7 +96,7 @@ export class ErrorRates {
    * Returns the new servers' errors, except for those that occur on the old servers at a similar rate.
    */
   #findNewErrors(): Visit[] {
-    const byPage = (version: Version) => groupBy(this.#visits[version].all(), ({ page }) => page)
+    const byPage = (version: Version) => Map.groupBy(this.#visits[version].all(), ({ page }) => page)
     const fresh = byPage('new')
     const others = [byPage('before'), byPage('old')]
     const isWorseOn = (pages: readonly string[], errors: readonly Visit[]) => {
@@ -106,7 +106,7 @@ export class ErrorRates {
     }
     const newErrors: Visit[] = []
     const restOfSite = new Set([fresh, ...others].flatMap(all => [...all.keys()]))
-    for (const [page, all] of groupBy(this.errors(), visit => visit.page)) {
+    for (const [page, all] of Map.groupBy(this.errors(), visit => visit.page)) {
       // Normally, ignore errors for URLs that also failed when Muster replayed them on an old server.
       // But a replay has no query string or cookie, so its failure proves nothing if real clients got
       // the page from the old servers without errors.
@@ -127,7 +127,7 @@ export class ErrorRates {
  * failed for the most clients.
  */
 export function describeErrors(errors: readonly Visit[]): string {
-  const pages = [...groupBy(errors, ({ page, status }) => `${page} (${status})`)]
+  const pages = [...Map.groupBy(errors, ({ page, status }) => `${page} (${status})`)]
     .sort(([, a], [, b]) => countClients(b) - countClients(a))
     .map(([text]) => text)
   const named = [...pages.slice(0, NAMED_PAGES_MAX), ...(pages.length > NAMED_PAGES_MAX ? ['…'] : [])]

@@ -1,6 +1,6 @@
 import type { Handlers } from '../../cluster/api/index.ts'
 import type { OutlierOpinion } from './responses.ts'
-import { formatAddress, groupBy, type Scope } from '../../base/tools/index.ts'
+import { formatAddress, type Scope } from '../../base/tools/index.ts'
 import { getLocalReplicas } from '../../cluster/tags/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { isFromServerList, toMemberName, type Source } from '../../balancer/pool/index.ts'
@@ -111,7 +111,7 @@ export function listDownServers(
       .map(server => ({ ...server, host: toMemberName(server), isMostlyUp }))
       .filter(({ host }) => scaledPools.get(host)?.includes(pool.name) === true)
   })
-  const hosts = [...groupBy(servers, ({ host }) => host)]
+  const hosts = [...Map.groupBy(servers, ({ host }) => host)]
     .filter(([, own]) => own.some(isDown) && own.every(({ state }) => state !== 'ready'))
     .map(([host]) => host)
   const single = servers.filter(server => isFailing(server) && server.isMostlyUp)

@@ -4,7 +4,7 @@
  * network partition, or if a load balancer is slow.
  */
 import type { ServersInRotation } from './responses.ts'
-import { type Clock, groupBy } from '../../base/tools/index.ts'
+import type { Clock } from '../../base/tools/index.ts'
 import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import { toMemberName } from '../../balancer/pool/index.ts'
@@ -26,7 +26,7 @@ export function countServersInRotation(
 ): ServersInRotation {
   const ready = servers.filter(({ state }) => state === 'ready')
   return {
-    hosts: [...groupBy(ready, toMemberName)].map(([name, own]) => ({ name, servers: own.length })),
+    hosts: [...Map.groupBy(ready, toMemberName)].map(([name, own]) => ({ name, servers: own.length })),
   }
 }
 

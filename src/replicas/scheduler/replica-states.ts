@@ -1,4 +1,4 @@
-import { type Clock, groupBy, sleep } from '../../base/tools/index.ts'
+import { type Clock, sleep } from '../../base/tools/index.ts'
 import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import type { PeerQueries } from '../../cluster/peers/index.ts'
 import { POOL_CALL, type PoolResponse } from '../../balancer/drain/index.ts'
@@ -83,7 +83,7 @@ export class ReplicaStates {
     instances: readonly ServiceStatus[],
     isDown: (instance: ServiceStatus) => boolean,
   ): Replica[] {
-    const byName = groupBy(instances, ({ name }) => name)
+    const byName = Map.groupBy(instances, ({ name }) => name)
     const readyIds = instances.flatMap(({ state, instance }) =>
       state === 'ready' ? (instance?.id ?? []) : [],
     )

@@ -2,7 +2,6 @@ import * as z from 'zod'
 import {
   type Clock,
   computeLargeClusterDelayMs,
-  deferred,
   Listeners,
   type Log,
   messageOf,
@@ -262,7 +261,7 @@ export class Scheduler {
       { services },
       'waiting until other hosts have replaced the replicas; to stop now, press Ctrl-C again or send a second SIGTERM',
     )
-    const { promise, resolve } = deferred()
+    const { promise, resolve } = Promise.withResolvers<void>()
     const check = () => isOver() && resolve()
     const stopChecking = this.#passes.add(check)
     signal.addEventListener('abort', check, { once: true })

@@ -10,7 +10,7 @@ import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
 import { TestAuthority } from '../../../../test/harness/authority.ts'
 import { Tier } from '../../../../test/harness/tier.ts'
 import { eventually } from '../../../../test/harness/wait.ts'
-import { deferred, Scope, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
+import { Scope, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
 import { deriveAcmeAccount } from '../acme-account.ts'
 import { formatCertificatePem } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
@@ -102,7 +102,7 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
 
 test('two load balancers that announce an order at the same moment place only one order', async () => {
   const both: Certificates[] = []
-  const haveAnnounced = deferred()
+  const haveAnnounced = Promise.withResolvers<void>()
   let isMet = false
   // The first load balancer that wants to order gets no response until the second one wants to order
   // too.
@@ -266,7 +266,7 @@ test.for(Object.entries(FAULTS))(
 )
 
 test("an unresponsive authority does not delay the agent's shutdown", async () => {
-  const isAsked = deferred()
+  const isAsked = Promise.withResolvers<void>()
   authority.answer = () => isAsked.resolve() ?? true
   const { status } = await startBalancer()
   await isAsked.promise

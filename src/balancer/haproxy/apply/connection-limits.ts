@@ -1,4 +1,4 @@
-import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { sumOf } from '../../../base/tools/index.ts'
 import { isBusy, poolOf, type Traffic } from '../../pool/index.ts'
 import { HIGH_MAXCONN } from '../config/config.ts'
 import type { PoolSettings } from '../config/schema.ts'
@@ -141,7 +141,7 @@ export class ConnectionLimits {
         this.#workerless.set(key, { count, expected: growth + (isBlocked ? queued : 0) })
       }
     }
-    this.lifoPools = [...groupBy(servers, ({ pool }) => pool)].flatMap(([pool, all]) => {
+    this.lifoPools = [...Map.groupBy(servers, ({ pool }) => pool)].flatMap(([pool, all]) => {
       const areClientsGivingUp =
         sumOf(all, 'clientAborts') >= Math.max(ABORTS_MIN, sumOf(all, 'responses'))
       const hasQueue = (pools.get(pool)?.queued ?? 0) > 0

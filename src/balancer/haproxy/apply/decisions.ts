@@ -4,7 +4,6 @@ import {
   backoffMs,
   type Clock,
   formatAddress,
-  groupBy,
   JobQueue,
   Listeners,
   type Log,
@@ -348,15 +347,18 @@ export class Decisions {
     // Skip servers with `track`, because they only mirror the health check results of other servers.
     const inHaproxy: [string, ObservedServer][] = []
     for (const entry of servers) if (lines.get(entry[0])?.track === undefined) inHaproxy.push(entry)
-    const byEndpoint = groupBy(inHaproxy, ([, state]) => formatAddress(state))
+    const byEndpoint = Map.groupBy(inHaproxy, ([, state]) => formatAddress(state))
     let byName: typeof byEndpoint | undefined // only built if an address is not found
     const findByName = ({ pool, host, ip }: WantedServer) => {
-      byName ??= groupBy(inHaproxy, ([key, state]) => `${key.slice(key.indexOf('/') + 1)} ${state.ip}`)
+      byName ??= Map.groupBy(
+        inHaproxy,
+        ([key, state]) => `${key.slice(key.indexOf('/') + 1)} ${state.ip}`,
+      )
       const sameName = byName.get(`${host} ${ip}`) ?? []
       return sameName.filter(([, state]) => this.table.get(pool, formatAddress(state)) === undefined)
     }
     const statics = this.#layout.staticServers()
-    const withoutPort = groupBy(
+    const withoutPort = Map.groupBy(
       statics === undefined ? [] : inHaproxy.filter(([key]) => lines.get(key)?.ipWithoutPort),
       ([key, { ip }]) => `${statics?.poolOf(backendOf(key))} ${ip}`,
     )

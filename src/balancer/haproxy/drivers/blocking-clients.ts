@@ -3,13 +3,7 @@
  * HAProxy's rules can't distinguish such a client from a phone on a slow connection. What gives it away
  * is that the server stops responding to everyone else.
  */
-import {
-  canonicalIp,
-  groupBy,
-  ipToBytes,
-  createNetworkMatcher,
-  sumOf,
-} from '../../../base/tools/index.ts'
+import { canonicalIp, ipToBytes, createNetworkMatcher, sumOf } from '../../../base/tools/index.ts'
 import { poolOf } from '../../pool/index.ts'
 import { LIMITED_TABLE, TURNS_TABLE } from '../config/config.ts'
 import { FLOOD_REQUESTS_MIN, OFFENSES } from '../file/request-limits.ts'
@@ -75,7 +69,7 @@ export async function limitBlockingClients(
   const ids = new Set(earlier.map(({ id }) => id))
   const sessions = (await readSessions()).filter(({ id }) => ids.has(id))
   const freed = []
-  for (const [pool, poolSessions] of groupBy(sessions, ({ server }) => poolOf(server))) {
+  for (const [pool, poolSessions] of Map.groupBy(sessions, ({ server }) => poolOf(server))) {
     const open = entries.filter(({ address: key }) => parseClientKey(key).pool === pool)
     const blocker = findBlockingClient(poolSessions, open, createNetworkMatcher(proxies))
     if (blocker === undefined) continue
@@ -146,7 +140,7 @@ function findBlockingClient(
   // sessions. If the server handles many other long sessions, it isn't short of workers, so it must
   // have stopped responding for another reason.
   const blocks = (slowCount: number) => slowCount >= SLOW_MIN && 2 * slowCount >= longCount
-  const suspects = [...groupBy(entries, ({ address: key }) => parseClientKey(key).address)]
+  const suspects = [...Map.groupBy(entries, ({ address: key }) => parseClientKey(key).address)]
     .sort(([, a], [, b]) => countOpenRequests(b) - countOpenRequests(a))
     .slice(0, SUSPECTS_MAX)
   const proxied = sessions.filter(session => isSlow(session) && isProxy(session.client))

@@ -1,4 +1,4 @@
-import { type Clock, groupBy, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
+import { type Clock, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
 import { REFUSED_TABLE } from '../config/config.ts'
 import { parseInfoNumber } from '../runtime/commands.ts'
 import { type BackendCounters, parseBackendCounters, SHOW_BACKENDS } from '../runtime/statistics.ts'
@@ -98,7 +98,7 @@ export class RunningTotals {
     this.#warnOfDroppedLogs(info)
     for (const session of this.#heldSessions) await this.#readWorker(session).catch(() => undefined)
     void this.#readOldWorkers(oldPids)
-    const old = groupBy([...this.#oldWorkerCounters.values()].flat(), ({ backend }) => backend)
+    const old = Map.groupBy([...this.#oldWorkerCounters.values()].flat(), ({ backend }) => backend)
     const totals = backends.map(counters => ({
       openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
       ...counters,

@@ -6,7 +6,7 @@
  */
 import { connect, type Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
-import { type Clock, deferred, type Timer } from '../../../base/tools/index.ts'
+import type { Clock, Timer } from '../../../base/tools/index.ts'
 import { linkPeerName, PEERS } from '../file/peers.ts'
 
 export interface TableLink {
@@ -70,8 +70,8 @@ export function linkStickTables(
   { socketPath, number }: { readonly socketPath: string; readonly number: number },
   clock: Clock,
 ): TableLink {
-  const learned = deferred<void>()
-  const ended = deferred<void>()
+  const learned = Promise.withResolvers<void>()
+  const ended = Promise.withResolvers<void>()
   let resync: Timer | undefined
   let greeting = ''
   let hasReceivedData = false

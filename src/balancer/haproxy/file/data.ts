@@ -1,4 +1,4 @@
-import { formatAddress, groupBy } from '../../../base/tools/index.ts'
+import { formatAddress } from '../../../base/tools/index.ts'
 import type { TemplateServer } from '../../pool/index.ts'
 import {
   type BalancerConfig,
@@ -90,7 +90,7 @@ export function buildTemplateData(
     ({ pool, targetState }) => targetState !== 'maint' && Object.hasOwn(config.pools, pool),
   )
   const isNotStatic = (server: TemplateServer) => staticServers?.includes(server) !== true
-  const byPool = groupBy(servers, server => server.pool)
+  const byPool = Map.groupBy(servers, server => server.pool)
   const pools = Object.entries(config.pools).map(([name, pool]) => {
     const inPool = byPool.get(name) ?? []
     return reuse(`pool ${name}`, [inPool, slots.get(name)?.map(slot => slot.occupant)], () => ({
@@ -678,5 +678,5 @@ function serverData(name: string, id: number, server: ServerOrFreeSlot) {
 }
 
 function uniqueBy<T>(items: readonly T[], keyOf: (item: T) => string): T[] {
-  return [...groupBy(items, keyOf).values()].flatMap(group => group.slice(0, 1))
+  return [...Map.groupBy(items, keyOf).values()].flatMap(group => group.slice(0, 1))
 }

@@ -1,5 +1,5 @@
 import { createHash } from 'node:crypto'
-import { formatAddress, groupBy } from '../../../base/tools/index.ts'
+import { formatAddress } from '../../../base/tools/index.ts'
 import type { ServerDecisions, ObservedServer, Server } from '../../pool/index.ts'
 import { type Attachments, parseEntries } from '../file/attachments.ts'
 import {
@@ -213,7 +213,7 @@ function buildServerTargets(
     for (const line of servers) targets.set(line.key, buildServerTarget(line, findInBackend(line)))
   }
   const conditional = structure.flatMap(({ conditionalServers }) => conditionalServers)
-  for (const [key, lines] of groupBy(conditional, line => line.key)) {
+  for (const [key, lines] of Map.groupBy(conditional, line => line.key)) {
     // A line outside any `.if` takes precedence over the server's lines inside one.
     if (targets.has(key)) continue
     const findInBackend = findServer(backendOf(key))

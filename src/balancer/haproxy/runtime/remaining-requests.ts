@@ -1,4 +1,4 @@
-import { formatAddress, groupBy } from '../../../base/tools/index.ts'
+import { formatAddress } from '../../../base/tools/index.ts'
 import type { ObservedServer } from '../../pool/index.ts'
 import { parseServersState } from './commands.ts'
 import { parseSessions, parseStatisticsByServer, countOpenSessions } from './statistics.ts'
@@ -77,7 +77,7 @@ export function countRemainingRequests(
   const servers = [...parseServersState(texts.states)].flatMap(([server, state]) =>
     (endpointsOf?.(server) ?? [formatAddress(state)]).map(endpoint => ({ server, state, endpoint })),
   )
-  const byEndpoint = groupBy(servers, ({ endpoint }) => endpoint)
+  const byEndpoint = Map.groupBy(servers, ({ endpoint }) => endpoint)
   const statistics = parseStatisticsByServer(texts.stat)
   const ages = parseSessionAges(texts.sess ?? '')
   const requestsOn = (server: string, state?: ObservedServer): RemainingRequests => {

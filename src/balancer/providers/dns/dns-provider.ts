@@ -1,11 +1,4 @@
-import {
-  groupBy,
-  JobQueue,
-  messageOf,
-  quoteLine,
-  type Scope,
-  sleep,
-} from '../../../base/tools/index.ts'
+import { JobQueue, messageOf, quoteLine, type Scope, sleep } from '../../../base/tools/index.ts'
 import type { ProviderSelection } from '../../pool/schema.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, Provider } from '../provider.ts'
@@ -152,7 +145,7 @@ class DnsRegistry implements Registry {
       entryCount += ofTarget.length * (targets.get(name)?.ips.length ?? 0)
       return problem
     }
-    const groups = [...groupBy(records, ({ name }) => name)]
+    const groups = [...Map.groupBy(records, ({ name }) => name)]
     const problems = await Promise.all(groups.map(group => queue.run(() => lookUpAndCount(group))))
     if (entryCount > ENTRIES_MAX) throw new Error(`it has more than ${ENTRIES_MAX} entries`)
     this.#targets = targets

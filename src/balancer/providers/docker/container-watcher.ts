@@ -1,7 +1,6 @@
 import { createHash } from 'node:crypto'
 import {
   componentLog,
-  deferred,
   type Deps,
   ipFromBytes,
   Listeners,
@@ -137,7 +136,7 @@ export class ContainerWatcher {
   #lastState = ''
   #problem: string | undefined
   #wake = new AbortController()
-  readonly #firstListing = deferred()
+  readonly #firstListing = Promise.withResolvers<void>()
 
   constructor(docker: DockerClient, host: LabelHost, deps: Deps) {
     this.#docker = docker

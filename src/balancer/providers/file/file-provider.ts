@@ -1,7 +1,6 @@
 import { isIP } from 'node:net'
 import { isDeepStrictEqual } from 'node:util'
 import {
-  deferred,
   hasCode,
   Listeners,
   messageOf,
@@ -95,7 +94,7 @@ class FileProvider implements Provider {
 
   async start(scope: Scope): Promise<void> {
     const { clock } = this.#context
-    const firstPoll = deferred()
+    const firstPoll = Promise.withResolvers<void>()
     scope.defer(() => this.#addresses.trackNames([]))
     scope.run(async signal => {
       while (!signal.aborted) {

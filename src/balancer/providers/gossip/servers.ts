@@ -1,5 +1,5 @@
 import type { WantedServer } from '../../pool/index.ts'
-import { groupBy, type Log } from '../../../base/tools/index.ts'
+import type { Log } from '../../../base/tools/index.ts'
 import type { BalancerSettings } from '../../haproxy/index.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import {
@@ -187,7 +187,7 @@ export class ServerView {
       this.#reportInvalid(member, `other hosts cannot reach the address ${member.ip}`)
       return []
     }
-    const byPool = groupBy(endpoints, ({ pool }) => pool)
+    const byPool = Map.groupBy(endpoints, ({ pool }) => pool)
     return endpoints.map(endpoint => this.#toServer(member, endpoint, byPool.get(endpoint.pool) ?? []))
   }
 

@@ -1,6 +1,6 @@
 /** Sends requests to Swarm's manager nodes. */
 import * as z from 'zod'
-import { type Clock, groupBy, sleep, withTimeout } from '../../../base/tools/index.ts'
+import { type Clock, sleep, withTimeout } from '../../../base/tools/index.ts'
 import { HttpClient, type HttpRequest, StatusError } from '../../../base/outbound/index.ts'
 import type { RegistryAccess } from '../provider.ts'
 import { Node, SwarmService } from './responses.ts'
@@ -122,7 +122,7 @@ export class SwarmManagerClient {
         this.#round = undefined
       })
       .then(() => this.#listWantedTasks([...serviceIds], signal))
-      .then(all => groupBy(all, task => (task as { ServiceID?: unknown } | null)?.ServiceID))
+      .then(all => Map.groupBy(all, task => (task as { ServiceID?: unknown } | null)?.ServiceID))
     return { serviceIds, signal, tasks }
   }
 

@@ -1,5 +1,5 @@
 import { ApiResponseError, type TraefikDocument } from '../../../cluster/api/index.ts'
-import { type Address, type Clock, formatAddress, groupBy } from '../../../base/tools/index.ts'
+import { type Address, type Clock, formatAddress } from '../../../base/tools/index.ts'
 import { listAnnouncedPools } from '../../../cluster/tags/index.ts'
 import { isPoolName } from '../../../cluster/tags/tags.ts'
 import type { WantedServer } from '../../pool/index.ts'
@@ -89,7 +89,7 @@ export class TraefikFeed {
     const { serf, members, drainOf, checks } = this.#deps
     const list = members.list()
     const announced = serf.members().flatMap(member => listAnnouncedPools(member).filter(isPoolName))
-    const byPool = groupBy(list.servers, ({ pool }) => pool)
+    const byPool = Map.groupBy(list.servers, ({ pool }) => pool)
     if (announced.length + byPool.size === 0 || !this.#hasDiscoveredCluster(list)) return undefined
     const names = new Set([...announced, ...byPool.keys(), ...Object.keys(checks)])
     return new Map([...names].map(pool => [pool, chooseServers(byPool.get(pool) ?? [], drainOf)]))

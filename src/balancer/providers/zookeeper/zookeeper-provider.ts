@@ -1,5 +1,5 @@
 /** Implements the `zookeeper` provider, in which each child of a given node describes one server. */
-import { type Clock, deferred } from '../../../base/tools/index.ts'
+import type { Clock } from '../../../base/tools/index.ts'
 import { ENTRIES_MAX } from '../entries.ts'
 import type { PoolContext, StartProvider } from '../provider.ts'
 import { followRegistry } from '../registry-provider.ts'
@@ -58,7 +58,7 @@ class ChildCache {
    * that a watch event that arrives right after the response can still invalidate it.
    */
   #readings = new Map<string, Promise<ParsedEntry | undefined>>()
-  #change = deferred()
+  #change = Promise.withResolvers<void>()
 
   constructor(path: string, usesTls: boolean) {
     this.#path = path
@@ -77,7 +77,7 @@ class ChildCache {
   }
 
   async read(client: ZooKeeperClient): Promise<Entries> {
-    this.#change = deferred()
+    this.#change = Promise.withResolvers<void>()
     const names = (await client.listChildren(this.#path))?.sort()
     if (names === undefined) return combineParsedEntries([], 'the node does not exist')
     if (names.length > ENTRIES_MAX)

@@ -1,4 +1,3 @@
-import { groupBy } from '../../../base/tools/index.ts'
 import { groupKey, RouteGroup, ROUTES_MAX } from '../route-group.ts'
 import type { ParsedLabels } from './parsed-labels.ts'
 
@@ -12,7 +11,7 @@ export function buildRouteGroups(
   const groups = new Map<string, RouteGroup>()
   let routesLeft = ROUTES_MAX
   for (const { name, reading } of containers)
-    for (const [pool, poolRoutes] of groupBy(reading.routes, route => route.pool)) {
+    for (const [pool, poolRoutes] of Map.groupBy(reading.routes, route => route.pool)) {
       const routes = poolRoutes.map(({ host, path, except }) => ({
         host,
         ...(path && { path }),

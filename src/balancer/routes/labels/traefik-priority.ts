@@ -2,7 +2,6 @@
  * Chooses between the Traefik routers on one host by priority, as Traefik does (docs/decisions/0045).
  * This file does no I/O.
  */
-import { groupBy } from '../../../base/tools/index.ts'
 import {
   coversHost,
   coversPath,
@@ -45,7 +44,7 @@ export function applyTraefikPriorities<T extends Container>(containers: readonly
       .filter(({ pool }) => notRunningReason === undefined || pool === undefined)
       .map((route): Rival => ({ ...route, container: name })),
   )
-  const byHost = groupBy(all, ({ host }) => (host.startsWith('*') ? '*' : host))
+  const byHost = Map.groupBy(all, ({ host }) => (host.startsWith('*') ? '*' : host))
   const rivalsFor = (name: string) =>
     [...new Set([name, '*'])]
       .flatMap(key => byHost.get(key) ?? [])

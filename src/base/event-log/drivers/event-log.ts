@@ -1,6 +1,5 @@
 import {
   type Clock,
-  deferred,
   JobQueue,
   Listeners,
   type Log,
@@ -240,7 +239,7 @@ export class EventLog implements AsyncDisposable {
   }
 
   async #waitBriefly(awaited: Promise<void>): Promise<void> {
-    const timeout = deferred()
+    const timeout = Promise.withResolvers<void>()
     const timer = this.#deps.clock.after(WAIT_MS_MAX, () => timeout.resolve())
     await Promise.race([awaited, timeout.promise])
     timer.cancel()

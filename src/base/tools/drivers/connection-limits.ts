@@ -1,5 +1,4 @@
 import type { Server, Socket } from 'node:net'
-import { groupBy } from '../group-by.ts'
 import { stripIpv4MappedPrefix } from '../address.ts'
 
 const PER_ADDRESS_MAX = 64
@@ -29,7 +28,7 @@ export function limitConnections(
     open.set(socket, ip)
     socket.once('close', () => open.delete(socket))
     if (open.size <= PER_ADDRESS_MAX) return
-    const byAddress = [...groupBy(open.keys(), connection => open.get(connection)).values()]
+    const byAddress = [...Map.groupBy(open.keys(), connection => open.get(connection)).values()]
     const largestGroup = byAddress.reduce((a, b) => (b.length > a.length ? b : a))
     const isFull =
       open.size > (open === memberConnections ? MEMBER_CONNECTIONS_MAX : UNTRUSTED_CONNECTIONS_MAX)

@@ -1,6 +1,5 @@
 import { type ChildProcess, spawn } from 'node:child_process'
 import { hasCode, messageOf } from '../errors.ts'
-import { deferred } from '../timeout.ts'
 import { OOM_SCORES, buildOomScorePrefix } from './oom-score.ts'
 
 export interface ScriptCall {
@@ -39,7 +38,7 @@ export const OUTPUT_BYTES_MAX = 8192
  * `ended` resolves as soon as the script has exited.
  */
 export function runScript(call: ScriptCall): RunningScript {
-  const { promise: ended, resolve, reject } = deferred<ScriptResult>()
+  const { promise: ended, resolve, reject } = Promise.withResolvers<ScriptResult>()
   let child: ChildProcess
   try {
     const [program, ...args] = [...buildOomScorePrefix(OOM_SCORES.hook), '/bin/sh', '-c', call.script]

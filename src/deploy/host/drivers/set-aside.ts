@@ -7,7 +7,7 @@
 import { existsSync, mkdirSync } from 'node:fs'
 import { posix } from 'node:path'
 import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
-import { groupBy, messageOf, printable, run, shell } from '../../../base/tools/index.ts'
+import { messageOf, printable, run, shell } from '../../../base/tools/index.ts'
 import { toFullName } from '../../../cluster/tags/tags.ts'
 import {
   listAnonymousVolumes,
@@ -311,7 +311,7 @@ async function copyPaths(
   signal: AbortSignal,
 ): Promise<void> {
   const prefixes = Object.keys(directories).sort((a, b) => b.length - a.length)
-  const byPrefix = groupBy(paths, path => prefixes.find(prefix => path.startsWith(prefix)) ?? '')
+  const byPrefix = Map.groupBy(paths, path => prefixes.find(prefix => path.startsWith(prefix)) ?? '')
   for (const [prefix, directory] of Object.entries(directories)) {
     const relativePaths = byPrefix.get(prefix)?.map(path => path.slice(prefix.length) || '.')
     if (relativePaths)

@@ -16,14 +16,7 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import {
-  type Account,
-  groupBy,
-  hasCode,
-  identifyProcess,
-  run,
-  sumOf,
-} from '../../../base/tools/index.ts'
+import { type Account, hasCode, identifyProcess, run, sumOf } from '../../../base/tools/index.ts'
 import {
   isProcessTree,
   type applicationPaths,
@@ -162,7 +155,7 @@ export class TreeStore {
     const all = this.listNames()
     const code = all.find(name => toReleasePart(name) === 'code')
     const others = all.filter(name => !used.includes(name) && name !== code)
-    return [...groupBy(others, toReleasePart).values()].flatMap(names =>
+    return [...Map.groupBy(others, toReleasePart).values()].flatMap(names =>
       names.filter((name, index) => index >= UNUSED_MAX || !isRecentlyModified(this.#paths.tree(name))),
     )
   }

@@ -5,7 +5,7 @@
 import { mkdirSync } from 'node:fs'
 import { PassThrough } from 'node:stream'
 import { pullImage } from '../../../base/docker/index.ts'
-import { type FileLock, groupBy } from '../../../base/tools/index.ts'
+import type { FileLock } from '../../../base/tools/index.ts'
 import { toShortName } from '../../../cluster/tags/tags.ts'
 import {
   createArchiveSource,
@@ -180,7 +180,7 @@ export class Transfers {
     if (volumes.length > 0) await this.#takeLock(work)
     for (const volume of volumes) this.#replacement.findDirectoryToReplace(volume)
     const release = this.#readRelease(releaseId)
-    for (const serverVolumes of groupBy(
+    for (const serverVolumes of Map.groupBy(
       volumes,
       volume => findDatabaseServer(volume, release)?.name,
     ).values()) {

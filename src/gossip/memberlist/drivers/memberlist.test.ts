@@ -73,7 +73,7 @@ test('a program with the right key gets the list of members without joining', as
 })
 
 test('new metadata that is sent directly to a member arrives without gossip', async () => {
-  const arrived = deferred<Uint8Array>()
+  const arrived = Promise.withResolvers<Uint8Array>()
   await using a = await start(
     { name: 'a' },
     { changed: (change, member) => change === 'update' && arrived.resolve(member.meta) },
@@ -99,7 +99,7 @@ test('a member that leaves is seen as left, and `leave` resolves once the messag
 })
 
 test('a user message reaches the delegate of the other node', async () => {
-  const arrived = deferred<Uint8Array>()
+  const arrived = Promise.withResolvers<Uint8Array>()
   await using a = await start({ name: 'a' }, { userMessage: arrived.resolve })
   await using b = await start({ name: 'b' })
   b.sendUserMessage({ ip: '127.0.0.1', port: a.boundPort }, Uint8Array.of(3, 1, 2))
@@ -138,7 +138,7 @@ test('a node that listens on all IPv4 addresses announces an address of four byt
 
 test('a node that listens on :: reaches an IPv4 member over UDP', async () => {
   const advertise = { ip: '127.0.0.1', port: 0 }
-  const heard = deferred<Uint8Array>()
+  const heard = Promise.withResolvers<Uint8Array>()
   await using a = await start({ name: 'a', bind: { ip: '::', port: 0 }, advertise })
   await using b = await start({ name: 'b' }, { userMessage: heard.resolve })
   a.sendUserMessage({ ip: '127.0.0.1', port: b.boundPort }, Uint8Array.of(7))
@@ -151,7 +151,7 @@ test.runIf(isSerfHere || process.env.CI === 'true')(
   'a real Serf agent accepts a Muster node as a member, and sees it leave',
   { tags: 'system' },
   async () => {
-    const updated = deferred<void>()
+    const updated = Promise.withResolvers<void>()
     // Serf cannot report a port that the kernel chose, so it gets an address that no other test uses.
     const serf = { ip: '127.0.79.46', port: 17946 }
     const gossip = `${serf.ip}:${serf.port}`
@@ -198,14 +198,6 @@ function hasSerf(): boolean {
   } catch {
     return false // Serf isn't installed. With `CI=true`, the test runs anyway and fails.
   }
-}
-
-function deferred<T>() {
-  let resolve: (value: T) => void = () => {}
-  const promise = new Promise<T>(yes => {
-    resolve = yes
-  })
-  return { promise, resolve }
 }
 
 test('a node can join while untrusted peers hold more connections than the limit, even from the same address', async () => {

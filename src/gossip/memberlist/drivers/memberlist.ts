@@ -1,7 +1,6 @@
 import {
   type Address,
   assert,
-  deferred,
   formatAddress,
   hasCode,
   messageOf,
@@ -204,7 +203,7 @@ export class Memberlist implements AsyncDisposable {
     assert(meta.length <= META_BYTES_MAX, 'meta has at most 512 bytes')
     const { directTo = [], timeoutMs = BROADCAST_TIMEOUT_MS } = options
     const updateNumber = ++this.#lastUpdateNumber
-    const { promise, resolve } = deferred()
+    const { promise, resolve } = Promise.withResolvers<void>()
     this.#updateWaiters.set(updateNumber, resolve)
     this.#performEffects(this.#swim.updateMeta(meta, directTo, updateNumber, this.#deps.clock.nowMs()))
     try {
@@ -257,7 +256,7 @@ export class Memberlist implements AsyncDisposable {
    * @throws MemberlistTimeoutError if gossiping takes too long
    */
   async leave(timeoutMs: number): Promise<void> {
-    const { promise, resolve } = deferred()
+    const { promise, resolve } = Promise.withResolvers<void>()
     this.#leaveWaiters.add(resolve)
     this.#performEffects(this.#swim.leave(this.#deps.clock.nowMs()))
     try {

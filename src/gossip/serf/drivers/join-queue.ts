@@ -1,5 +1,3 @@
-import { deferred } from '../../../base/tools/index.ts'
-
 /**
  * Runs joins in parallel where possible, because a join takes 10 s if an address doesn't respond. All
  * running joins share the `ignoresOldEvents` flag of `SerfCore`, so a join that needs a different value
@@ -17,7 +15,7 @@ export class JoinQueue {
   }
 
   async run<T>(ignoreOldEvents: boolean, join: () => Promise<T>): Promise<T> {
-    const finished = deferred()
+    const finished = Promise.withResolvers<void>()
     this.#lastStart = this.#lastStart.then(async () => {
       if (this.#ignoreOldEvents !== ignoreOldEvents) await Promise.all(this.#running)
       this.#ignoreOldEvents = ignoreOldEvents

@@ -1,7 +1,6 @@
 import {
   type Address,
   computeLargeClusterDelayMs,
-  deferred,
   type Deps,
   BoundedAsyncQueue,
   formatAddress,
@@ -416,7 +415,7 @@ export class Serf implements AsyncDisposable {
     name: string,
     options: { readonly prune: boolean; readonly directTo: readonly string[] },
   ): Promise<void> {
-    const { promise, resolve } = deferred()
+    const { promise, resolve } = Promise.withResolvers<void>()
     this.#performEffects(
       this.#core.broadcastLeave(name, this.#nowMs(), { ...options, onTransmitted: resolve }),
     )

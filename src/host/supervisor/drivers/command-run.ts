@@ -1,4 +1,4 @@
-import { type Deps, deferred, messageOf, type Timer } from '../../../base/tools/index.ts'
+import { type Deps, messageOf, type Timer } from '../../../base/tools/index.ts'
 import { describeFailure } from '../failure.ts'
 import { LastOutput } from '../last-output.ts'
 import type { RunEnd, ServiceReason } from '../reason.ts'
@@ -21,7 +21,7 @@ export class CommandRun {
   readonly #deps: CommandRunDeps
   readonly #runtime: Runtime
   readonly #output = new LastOutput()
-  readonly #exit = deferred<ServiceReason>()
+  readonly #exit = Promise.withResolvers<ServiceReason>()
   readonly #startAbort = new AbortController()
   readonly #started: Promise<void>
   #lineCount = 0

@@ -1,4 +1,4 @@
-import { type Clock, groupBy } from '../../../base/tools/index.ts'
+import type { Clock } from '../../../base/tools/index.ts'
 import type { ServiceAlert } from '../sentences.ts'
 import { hasLimits } from '../spec.ts'
 import type { ServiceStatus } from '../status.ts'
@@ -78,7 +78,7 @@ function findUnenforcedLimits(services: readonly ServiceStatus[]): ServiceAlert[
     if (scope !== undefined) return countTasks(scope) === undefined ? 'no-controller' : undefined
     return spec.image !== undefined ? 'container' : adopted ? 'adopted' : undefined
   }
-  return [...groupBy(services, findCause)].flatMap(([cause, some]) =>
+  return [...Map.groupBy(services, findCause)].flatMap(([cause, some]) =>
     cause === undefined
       ? []
       : { code: 'no-limits', cause, services: [...new Set(some.map(({ name }) => name))] },

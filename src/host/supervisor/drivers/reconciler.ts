@@ -1,4 +1,4 @@
-import { type Deps, groupBy, messageOf } from '../../../base/tools/index.ts'
+import { type Deps, messageOf } from '../../../base/tools/index.ts'
 import { successorHasNewConfig, mayDrainLong } from '../replace-policy.ts'
 import { type ServiceOwner, SECOND_SUFFIX, type ServiceSpec } from '../spec.ts'
 import type { Drainer, ServiceStatus } from '../status.ts'
@@ -84,8 +84,8 @@ export class Reconciler {
     // services of other applications.
     const wanted = this.#wanted.listWanted(owner)
     const specs = new Map(wanted.map(spec => [spec.name, spec]))
-    const groups = groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
-    const wantedBy = groupBy(wanted, ({ application = '' }) => application)
+    const groups = Map.groupBy(owned, ({ spec }) => (specs.get(spec.name) ?? spec).application ?? '')
+    const wantedBy = Map.groupBy(wanted, ({ application = '' }) => application)
     const findReplacedWriter = (spec: ServiceSpec) =>
       findOutgoingVolumeWriter(spec, this.#instances.ownedBy(owner), specs)
     return [...groups].flatMap(([application, managed]) =>

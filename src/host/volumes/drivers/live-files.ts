@@ -1,13 +1,6 @@
 /** Reads a volume's files consistently while its services write to them. */
 import { PassThrough, Readable } from 'node:stream'
-import {
-  BASH,
-  deferred,
-  run,
-  buildScriptCommand,
-  streamInput,
-  streamOutput,
-} from '../../../base/tools/index.ts'
+import { BASH, run, buildScriptCommand, streamInput, streamOutput } from '../../../base/tools/index.ts'
 import { type AppDirectory, runConfined } from './app-directory.ts'
 import { listFiles, PACK } from './confined-files.ts'
 import type { Container } from './private-server.ts'
@@ -108,7 +101,7 @@ export async function withContainerPaused(
   work: () => Promise<void>,
 ): Promise<void> {
   const input = new PassThrough()
-  const paused = deferred<void>()
+  const paused = Promise.withResolvers<void>()
   const resumed = run(['sh', '-c', PAUSE, `unix://${socket}`, id], {
     input,
     onLine: () => paused.resolve(),

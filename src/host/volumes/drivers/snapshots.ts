@@ -16,7 +16,6 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import {
-  groupBy,
   hasCode,
   readProcessStat,
   run,
@@ -134,7 +133,7 @@ export class DirectorySnapshots {
   async deleteExpired(nowMs: number): Promise<void> {
     const all = this.list()
     const copies = all.filter(({ reason }) => reason === 'image-change')
-    const expired = [...groupBy(copies, ({ volume }) => volume).values()].flatMap(same =>
+    const expired = [...Map.groupBy(copies, ({ volume }) => volume).values()].flatMap(same =>
       same.slice(IMAGE_CHANGES_KEPT),
     )
     let totalBytes = 0

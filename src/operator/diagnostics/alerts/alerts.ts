@@ -1,5 +1,5 @@
 /** Applies all rules to the facts, and combines the results into a single list of alerts. */
-import { bySeverity, groupBy, isFault, memoize } from '../../../base/tools/index.ts'
+import { bySeverity, isFault, memoize } from '../../../base/tools/index.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { findMatchingVirtualIps, findVirtualIpProblems } from './addresses.ts'
 import { type ActiveAlert, makeAlert } from './alert.ts'
@@ -194,7 +194,7 @@ export function buildPoolCases(facts: Facts): PoolCase[] {
   const places = makeCases(facts).flatMap(about =>
     [...new Set(listCasePools(about))].map(pool => ({ pool, about })),
   )
-  const byPool = groupBy(places, ({ pool }) => pool)
+  const byPool = Map.groupBy(places, ({ pool }) => pool)
   return facts.pools.map(pool => {
     const cases = (byPool.get(pool.name) ?? []).map(({ about }) => about)
     return {
@@ -231,5 +231,5 @@ function removeDuplicateAlerts(
   alerts: readonly ActiveAlert[],
   keyOf: (alert: ActiveAlert) => string,
 ): ActiveAlert[] {
-  return [...groupBy(alerts, keyOf).values()].flatMap(([first]) => first ?? [])
+  return [...Map.groupBy(alerts, keyOf).values()].flatMap(([first]) => first ?? [])
 }

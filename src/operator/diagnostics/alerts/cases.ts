@@ -2,7 +2,7 @@
  * Groups the facts about each server into a `Case`. Also contains the helpers that the alert rules and
  * messages use to examine a case.
  */
-import { groupBy, memoize, NORMAL_START_MS } from '../../../base/tools/index.ts'
+import { memoize, NORMAL_START_MS } from '../../../base/tools/index.ts'
 import type { HistoryRecord } from '../../../cluster/api/index.ts'
 import { listAnnouncedPools, listUnreadyPools } from '../../../cluster/tags/index.ts'
 import {
@@ -83,7 +83,7 @@ export const makeCases = memoize((facts: Facts): readonly Case[] => {
     containers.map(labeled => [`${labeled.pool} ${labeled.address}`, labeled]),
   )
   const membersByName = new Map(members.map(member => [member.name, member]))
-  const servicesByNode = groupBy(services, ({ node }) => node)
+  const servicesByNode = Map.groupBy(services, ({ node }) => node)
   const used = new Set<unknown>()
   const makeCase = (name: string, node: string, server?: ServerFacts, service?: ServiceFacts): Case => {
     // Try the server's full name first, because a name such as `web-2:3000` can also be the name of a

@@ -1,5 +1,4 @@
 /** Finds services that run with different environment variables on different hosts. */
-import { groupBy } from '../../../base/tools/index.ts'
 import type { EnvironmentFacts } from './facts.ts'
 
 export interface EnvironmentDifference {
@@ -11,7 +10,7 @@ export interface EnvironmentDifference {
 }
 
 export function findEnvironmentDifferences(all: readonly EnvironmentFacts[]): EnvironmentDifference[] {
-  return [...groupBy(all, ({ service }) => service)].flatMap(([name, environments]) => {
+  return [...Map.groupBy(all, ({ service }) => service)].flatMap(([name, environments]) => {
     const hosts = environments.map(({ node, variables }) => ({
       node,
       digests: new Map(variables.map(({ name, digest }) => [name, digest])),
@@ -29,7 +28,7 @@ export function findEnvironmentDifferences(all: readonly EnvironmentFacts[]): En
       )
     const variables = [...names].filter(differs).sort()
     if (variables.length === 0) return []
-    const alike = groupBy(hosts, ({ digests }) =>
+    const alike = Map.groupBy(hosts, ({ digests }) =>
       variables.map(variable => digests.get(variable)?.split(' ')[0]).join(),
     )
     const groups = [...alike.values()].map(same => same.map(({ node }) => node).sort())

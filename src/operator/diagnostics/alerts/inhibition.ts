@@ -3,7 +3,7 @@
  * alert, as in Alertmanager. An inhibited alert is left out of `muster status`, the dashboard and
  * `notify`, but `why` and `doctor` still show it.
  */
-import { bySeverity, groupBy, isFault } from '../../../base/tools/index.ts'
+import { bySeverity, isFault } from '../../../base/tools/index.ts'
 import type { ActiveAlert } from './alert.ts'
 
 /**
@@ -100,7 +100,7 @@ function createCauseFinder(rule: Inhibition, sources: readonly ActiveAlert[]) {
   const entries = sources.flatMap((source, rank) =>
     listMatchKeys(source).map(key => ({ key, source, rank })),
   )
-  const byKey = groupBy(entries, ({ key }) => key)
+  const byKey = Map.groupBy(entries, ({ key }) => key)
   return (target: ActiveAlert) =>
     listMatchKeys(target)
       .flatMap(

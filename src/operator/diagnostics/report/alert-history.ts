@@ -7,7 +7,7 @@ import {
   type Status,
   computeOverallStatus,
 } from '../../../cluster/api/index.ts'
-import { bySeverity, type Clock, groupBy, isFault } from '../../../base/tools/index.ts'
+import { bySeverity, type Clock, isFault } from '../../../base/tools/index.ts'
 import type { EventLog, PoolServer } from '../../../base/event-log/index.ts'
 import { ALERT_PAUSE_MS_MAX } from './firing-alerts.ts'
 
@@ -87,7 +87,7 @@ export class AlertHistory {
   async readReportAt(atMs: number, now: HealthReport): Promise<ReportMoment> {
     const past = await this.alertsAt(atMs)
     if (past === undefined) throw new NotFoundError(`${now.node} has no record of that time`)
-    const byPool = groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
+    const byPool = Map.groupBy((await this.#eventLog.poolsAt(atMs))?.servers ?? [], ({ pool }) => pool)
     const names = new Set([...now.pools.map(({ name }) => name), ...byPool.keys()])
     const pools = [...names].map(name => ({
       name,

@@ -1,5 +1,4 @@
 import type { ReportChange } from '../../../cluster/api/index.ts'
-import { groupBy } from '../../../base/tools/index.ts'
 import type { LabeledServerStatus } from '../../../balancer/routes/index.ts'
 
 /**
@@ -24,7 +23,7 @@ export class ContainerChanges {
     alive: readonly string[],
     atMs: number,
   ): ReportChange[] {
-    const byHost = groupBy(labeledServers, ({ container }) => container.host)
+    const byHost = Map.groupBy(labeledServers, ({ container }) => container.host)
     const before = this.#hosts
     this.#hosts = new Map()
     return alive.flatMap(host => {

@@ -1,5 +1,5 @@
 import type { HostList, HostRow, ReportPool } from '../../../cluster/api/index.ts'
-import { type Clock, groupBy, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
+import { type Clock, JobQueue, sleep, VERSION } from '../../../base/tools/index.ts'
 import { isBalancer, mayHaveServers, getLocalReplicas } from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { PeerRequests } from '../../../cluster/peers/index.ts'
@@ -46,7 +46,7 @@ export class Hosts {
 
   async list(pools: readonly ReportPool[]): Promise<HostList> {
     await this.#askForVersions()
-    const serversByMember = groupBy(
+    const serversByMember = Map.groupBy(
       pools.flatMap(({ servers }) => servers),
       ({ member }) => member,
     )

@@ -11,15 +11,7 @@ import type {
   ReportRoute,
   ReportServer,
 } from '../../../cluster/api/index.ts'
-import {
-  alertText,
-  formatCount,
-  groupBy,
-  ifKnown,
-  isFault,
-  say,
-  shell,
-} from '../../../base/tools/index.ts'
+import { alertText, formatCount, ifKnown, isFault, say, shell } from '../../../base/tools/index.ts'
 import { isBalancer } from '../../../cluster/tags/index.ts'
 import type { BalancerSettings, BalancerStatus } from '../../../balancer/haproxy/index.ts'
 import { NO_SITE_POOL } from '../../../balancer/pool/index.ts'
@@ -67,7 +59,7 @@ export function buildReportPools(
   const pairs = cases.flatMap(about =>
     [...new Set(listCasePools(about))].map(pool => ({ pool, about })),
   )
-  const byPool = groupBy(pairs, ({ pool }) => pool)
+  const byPool = Map.groupBy(pairs, ({ pool }) => pool)
   return pools.map(({ name: pool, staticServers }) => {
     const memberServers = (byPool.get(pool) ?? []).map(({ about }) =>
       buildReportServer(pool, about, canAskOthers),
@@ -407,7 +399,7 @@ export function buildReportRoutes(
     }))
   })
   // HTTP and HTTPS share one row, which shows the certificate that expires first.
-  const rows = groupBy(routes, ({ host, path, pool }: ReportRoute) =>
+  const rows = Map.groupBy(routes, ({ host, path, pool }: ReportRoute) =>
     JSON.stringify([host, path, pool]),
   )
   const endMsOf = (route: ReportRoute) => route.certificateEndMs ?? Number.POSITIVE_INFINITY

@@ -17,7 +17,6 @@ import type { BalancerView, ClusterView } from '../responses.ts'
 import {
   bySeverity,
   formatAge,
-  groupBy,
   isFault,
   Listeners,
   messageOf,
@@ -627,6 +626,6 @@ function mergeAlerts(alerts: readonly Alert[]): Alert[] {
   const sorted = alerts.toSorted(
     (a, b) => bySeverity(a, b) || Number(a.isInhibited ?? false) - Number(b.isInhibited ?? false),
   )
-  const unique = [...groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
+  const unique = [...Map.groupBy(sorted, ({ id }) => id).values()].flatMap(([first]) => first ?? [])
   return unique.slice(0, SHARED_ALERTS_MAX)
 }

@@ -11,7 +11,7 @@ import type {
   RequestCounts,
   ResponseTimes,
 } from '../../../cluster/api/index.ts'
-import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { sumOf } from '../../../base/tools/index.ts'
 import {
   addRequestTotals,
   ALL_POOLS,
@@ -118,7 +118,7 @@ function describeCoverage({ query: { range }, untilMs, responses, missing }: All
       balancer,
     })),
   )
-  const notes = [...groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
+  const notes = [...Map.groupBy(lacks, ({ lack }) => lack)].map(([lack, group]) =>
     metricsLimitationText(
       lack,
       group.map(({ balancer }) => balancer),

@@ -1,4 +1,4 @@
-import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { sumOf } from '../../../base/tools/index.ts'
 import type { AccessRecord } from '../../../balancer/haproxy/index.ts'
 import { isAbandoned, isFailedGrpcCall, hasHitDefaultLimit } from '../../../balancer/metrics/index.ts'
 import { RECENT_MS } from '../alerts/cases.ts'
@@ -101,5 +101,5 @@ function formatRequest({ method, path }: AccessRecord): string {
 }
 
 function groupByFrequency<T>(items: readonly T[], keyOf: (item: T) => string): T[][] {
-  return [...groupBy(items, keyOf).values()].sort((a, b) => b.length - a.length)
+  return [...Map.groupBy(items, keyOf).values()].sort((a, b) => b.length - a.length)
 }

@@ -1,4 +1,4 @@
-import { groupBy, sumOf } from '../../../base/tools/index.ts'
+import { sumOf } from '../../../base/tools/index.ts'
 import type { NotableClients } from '../../../balancer/haproxy/index.ts'
 import {
   type PoolSample,
@@ -215,7 +215,7 @@ function findErrorResponses(pool: string, samples: readonly PoolSample[]): Reque
   const errors = samples.flatMap(({ failures }) =>
     failures.filter(({ code, path }) => code === 'server-error' && path !== '*'),
   )
-  const byRequest = [...groupBy(errors, ({ method, path }) => `${method} ${path}`)]
+  const byRequest = [...Map.groupBy(errors, ({ method, path }) => `${method} ${path}`)]
   const requests = byRequest
     .sort(([, a], [, b]) => sumOf(b, 'count') - sumOf(a, 'count'))
     .map(([request]) => request)

@@ -2,7 +2,7 @@
 import type { AddressReport, DrainReport, HistoryRecord } from '../../../cluster/api/index.ts'
 import { hasTunnel } from '../drivers/link.ts'
 import type { HostFacts } from '../responses.ts'
-import { type Clock, deferred, formatAddress, groupBy, ipToBytes } from '../../../base/tools/index.ts'
+import { type Clock, formatAddress, ipToBytes } from '../../../base/tools/index.ts'
 import { summarizeVirtualIpUse } from '../../../balancer/drain/index.ts'
 import type { ServerStatus } from '../../../balancer/haproxy/index.ts'
 import { toBalancerProblem } from '../../../balancer/haproxy/sentences.ts'
@@ -105,7 +105,7 @@ export async function collectFacts(
     readVirtualIpReports(sources, searchTerm),
     isQuick || searchTerm !== undefined ? [] : sources.slowChecks(),
   ])
-  const serversByIp = groupBy(
+  const serversByIp = Map.groupBy(
     balancer?.status().pools.flatMap(pool => pool.servers) ?? [],
     ({ ip }) => ip,
   )
@@ -419,7 +419,7 @@ async function readBalancerFacts(
 
 /** Waits for `work`, but returns undefined if it takes longer than `READ_TIMEOUT_MS`. */
 async function withReadTimeout<T>(clock: Clock, work: Promise<T>): Promise<T | undefined> {
-  const timeout = deferred<undefined>()
+  const timeout = Promise.withResolvers<undefined>()
   const timer = clock.after(READ_TIMEOUT_MS, () => timeout.resolve(undefined))
   return Promise.race([work, timeout.promise]).finally(() => timer.cancel())
 }

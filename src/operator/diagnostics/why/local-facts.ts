@@ -7,7 +7,6 @@ import type { HostEnvironment, ProbeFacts } from '../responses.ts'
 import { computePoolConcurrencies } from '../../../cluster/tags/index.ts'
 import {
   formatAddress,
-  groupBy,
   findListeningPorts,
   messageOf,
   MusterError,
@@ -135,8 +134,8 @@ async function collectServerFacts(
   const { pools, drifts } = balancer.status()
   const node = serf.local().name
   const statistics = await readStatistics(sources)
-  const byName = groupBy(statistics, row => row.server)
-  const byAddress = groupBy(statistics, row => row.address)
+  const byName = Map.groupBy(statistics, row => row.server)
+  const byAddress = Map.groupBy(statistics, row => row.address)
   const sites =
     searchTerm === undefined ? undefined : findMatchingContainersAndRoutes(sources, searchTerm)
   const belongsToSite = (server: PoolServer) =>

@@ -9,7 +9,6 @@ import {
   formatAge,
   formatBytes,
   formatCount,
-  groupBy,
   say,
   sumOf,
 } from '../../../base/tools/index.ts'
@@ -80,7 +79,7 @@ export class SinkMonitor {
    * alert.
    */
   alerts(): SinkAlert[] {
-    return [...groupBy(this.#listAllSinks(), ({ sink }) => sink).values()].flatMap(buildSinkAlerts)
+    return [...Map.groupBy(this.#listAllSinks(), ({ sink }) => sink).values()].flatMap(buildSinkAlerts)
   }
 
   #listAllSinks(): HostSink[] {

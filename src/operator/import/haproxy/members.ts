@@ -3,7 +3,6 @@
  * the `server` lines of cluster members.
  */
 import { isIP } from 'node:net'
-import { groupBy } from '../../../base/tools/index.ts'
 import type { ImportedSettings } from '../imported.ts'
 import {
   findSetting,
@@ -71,7 +70,7 @@ export function buildPools(sections: readonly CfgSection[], escape: (text: strin
   const backends = sections.flatMap(section => parseBackend(section) ?? [])
   const addresses = ({ section }: Backend) => section.servers.map(addressOf).sort().join(' ')
   const names = new Set<string>()
-  return [...groupBy(backends, addresses).values()].flatMap(group => {
+  return [...Map.groupBy(backends, addresses).values()].flatMap(group => {
     const [first] = group
     if (first === undefined) return []
     const name = reservePoolName(first.section.name, names)

@@ -1,4 +1,3 @@
-import { groupBy } from '../../../base/tools/index.ts'
 import { classifyBinds, parseStructure } from '../../../balancer/haproxy/index.ts'
 import type { ImportDifference } from '../differences.ts'
 import type { ImportResult, SourceFile } from '../imported.ts'
@@ -79,7 +78,7 @@ function buildTemplateParts(
   remarks: readonly Remark[],
   pools: readonly Pool[],
 ): TemplatePart[] {
-  const byLine = groupBy(remarks, ({ line }) => line)
+  const byLine = Map.groupBy(remarks, ({ line }) => line)
   const loops = new Map(
     pools.flatMap(pool => pool.loops.map(loop => [loop.below, toLoopPart(loop, pool)])),
   )

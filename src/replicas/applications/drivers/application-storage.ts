@@ -1,7 +1,6 @@
 /** Finds the volumes and the containers of one application on this host. */
 import { join } from 'node:path'
 import { type InspectedContainer, listContainers } from '../../../base/docker/index.ts'
-import { groupBy } from '../../../base/tools/index.ts'
 import { getApplicationPrefix, toShortName } from '../../../cluster/tags/tags.ts'
 import { hasRun, LABELS } from '../../../host/supervisor/index.ts'
 import { type Container, Volumes } from '../../../host/volumes/index.ts'
@@ -47,7 +46,7 @@ export async function listReplicaContainers({ stateDir, application, volumes }: 
       getApplicationPrefix(keyOf(each)) === application &&
       !keyOf(each).endsWith('.predeploy'),
   )
-  return groupBy(applicationContainers, each => toShortName(keyOf(each)).replace(/\.(b|run)$/, ''))
+  return Map.groupBy(applicationContainers, each => toShortName(keyOf(each)).replace(/\.(b|run)$/, ''))
 }
 
 /**

@@ -4,7 +4,7 @@
  */
 import { execFile } from 'node:child_process'
 import { statfs } from 'node:fs/promises'
-import { groupBy, sumOf, findSystemProgram } from '../../../base/tools/index.ts'
+import { sumOf, findSystemProgram } from '../../../base/tools/index.ts'
 
 const SEARCH_MS_MAX = 30_000
 const OUTPUT_BYTES_MAX = 16 * 2 ** 20
@@ -32,7 +32,10 @@ export async function measureDeletedFiles(
   if (pids.length === 0) return 0
   const disk = await identifyDisk(path)
   let amount = 0
-  for (const files of groupBy(await findDeletedFiles(pids, signal), ({ device }) => device).values()) {
+  for (const files of Map.groupBy(
+    await findDeletedFiles(pids, signal),
+    ({ device }) => device,
+  ).values()) {
     if (!(await isOnDisk(files, disk))) continue
     const distinct = [...new Map(files.map(file => [file.inode, file])).values()]
     amount += unit === 'bytes' ? sumOf(distinct, 'bytes') : distinct.length

@@ -2,13 +2,7 @@
 import { statfsSync, statSync } from 'node:fs'
 import * as z from 'zod'
 import type { DockerClient } from '../../../base/docker/index.ts'
-import {
-  type Clock,
-  measureDiskUsage,
-  listProcessTree,
-  groupBy,
-  sumOf,
-} from '../../../base/tools/index.ts'
+import { type Clock, measureDiskUsage, listProcessTree, sumOf } from '../../../base/tools/index.ts'
 import { getApplicationPrefix } from '../../../cluster/tags/index.ts'
 import { findSystemdScopes, readScopePids } from '../../../host/supervisor/index.ts'
 import type { DiskUser, ServiceAlert } from '../../../host/supervisor/sentences.ts'
@@ -182,7 +176,7 @@ function readDiskUsage(path: string): { unit: Unit; used: number; share: number;
 }
 
 function selectLargestConsumers(parts: readonly DiskUser[], used: number): DiskUser[] {
-  return [...groupBy(parts, ({ name }) => name)]
+  return [...Map.groupBy(parts, ({ name }) => name)]
     .map(([name, own]) => ({ name, amount: sumOf(own, 'amount') }))
     .concat({ name: 'other files', amount: used - sumOf(parts, 'amount') })
     .filter(({ amount }) => amount > used / 100)

@@ -8,7 +8,6 @@ import * as z from 'zod'
 import {
   alertText,
   type AlertType,
-  groupBy,
   messageOf,
   poll,
   type Scope,
@@ -248,7 +247,7 @@ export class Backups {
     ])
     const keyOf = (alert: BackupAlert) =>
       `${alert.code} ${findAlertType(alert).subject?.({ ...alert, node: '' })}`
-    return [...groupBy(all, keyOf).values()].flatMap(same => same.slice(0, 1))
+    return [...Map.groupBy(all, keyOf).values()].flatMap(same => same.slice(0, 1))
   }
 
   *#listFailureAlerts({ repository, tasks }: Entry): Generator<BackupAlert> {
@@ -299,7 +298,7 @@ export class Backups {
     const silent = tasks.filter(
       ({ kind, volume }) => kind === 'pull' && !this.#findLiveNode(volume?.ip),
     )
-    for (const [host, hostTasks] of groupBy(silent, ({ volume }) => volume?.host ?? ''))
+    for (const [host, hostTasks] of Map.groupBy(silent, ({ volume }) => volume?.host ?? ''))
       yield {
         code: 'data-host-silent',
         application,
@@ -427,7 +426,7 @@ export class Backups {
         ? { key: `${repository.application}/${volume.ip}/${kind}`, name: volume.name, atMs: untilMs() }
         : [],
     )
-    for (const [key, same] of groupBy(copies, copy => copy.key)) {
+    for (const [key, same] of Map.groupBy(copies, copy => copy.key)) {
       const times = Object.fromEntries(same.flatMap(({ name, atMs }) => (atMs ? [[name, atMs]] : [])))
       if (!isDeepStrictEqual(times, this.#times.get(key)?.value ?? {}))
         await this.#times.set(key, times)

@@ -9,7 +9,7 @@ import { connect } from 'node:net'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { eventually, until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
-import { deferred, run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
+import { run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { AppDirectory, Volumes } from '../../../host/volumes/index.ts'
 import { mergeSnapshotCopies } from '../listing.ts'
 import { DAY_MS } from '../rules.ts'
@@ -220,7 +220,7 @@ test('idle connections from other processes cannot keep a host from pulling a sn
   const { id = '' } = source.repository.catalog.snapshots[0] ?? {}
   await target.repository.create(signal)
   const known = readListeningPorts()
-  const flooded = deferred<void>()
+  const flooded = Promise.withResolvers<void>()
   const read = (piece: Parameters<typeof readPiece>[1]) =>
     flooded.promise.then(() => readPiece(source.repository, piece))
   const pulled = pullSnapshot(target.repository, id, 'a'.repeat(32), read, signal)

@@ -3,7 +3,6 @@ import { Drains } from '../../../balancer/drain/index.ts'
 import type { EventLog } from '../../../base/event-log/index.ts'
 import {
   type Clock,
-  groupBy,
   type Log,
   messageOf,
   type Scope,
@@ -518,7 +517,7 @@ export class Cron {
         isAlive || isCurrent(service) ? { ...entry, service, name, isAlive } : [],
       )
     })
-    return groupBy(
+    return Map.groupBy(
       all.sort((a, b) => (a.name < b.name ? -1 : 1)),
       ({ service }) => service,
     )

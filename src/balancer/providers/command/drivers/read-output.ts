@@ -1,7 +1,6 @@
 import { spawn } from 'node:child_process'
 import {
   type Clock,
-  deferred,
   formatAge,
   hideSecrets,
   quoteLine,
@@ -37,7 +36,7 @@ export async function readCommandOutput(
     stdio: ['ignore', 'pipe', 'pipe'],
     detached: true,
   })
-  const { promise: output, resolve, reject } = deferred<string>()
+  const { promise: output, resolve, reject } = Promise.withResolvers<string>()
   const chunks: Buffer[] = []
   let bytes = 0
   let errors = ''

@@ -3,7 +3,7 @@
  * session, and reads all data again.
  */
 import { connect, type Socket } from 'node:net'
-import { type Clock, deferred, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
+import { type Clock, formatAge, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import {
   type RemoteAddress,
   findUntrustedPeerReason,
@@ -154,7 +154,7 @@ export class Session {
     read: (reply: ZooKeeperReply) => T,
   ) {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
-    const { promise, resolve, reject } = deferred<T>()
+    const { promise, resolve, reject } = Promise.withResolvers<T>()
     const late = () => this.#end(`did not answer within ${formatAge(limitMs)}`)
     const timer = this.#options.clock.after(limitMs, late)
     this.#waiting.set(xid, { timer, take: reply => resolve(read(reply)), reject })

@@ -3,14 +3,7 @@
  * syslog with a length prefix on each message (octet counting, RFC 6587).
  */
 import { connect, isIP, type Socket } from 'node:net'
-import {
-  assert,
-  type Clock,
-  type Deps,
-  deferred,
-  messageOf,
-  type Timer,
-} from '../../../../base/tools/index.ts'
+import { assert, type Clock, type Deps, messageOf, type Timer } from '../../../../base/tools/index.ts'
 import { describeNetworkError, readTlsFiles, toTlsOptions } from '../../../../base/outbound/index.ts'
 import type { LogRecord } from '../../record.ts'
 import { RelpError, RelpSession } from '../../relp.ts'
@@ -104,7 +97,7 @@ class Connection {
   readonly #clock: Clock
   readonly #relp: RelpSession | undefined
   /** Settles when the I/O operation that `send` is waiting for completes or fails. */
-  #step = deferred()
+  #step = Promise.withResolvers<void>()
   #failure: Error | undefined
   #isNew = true
 
@@ -170,7 +163,7 @@ class Connection {
 
   #runUntilDoneOrFailed(start: (done: () => void) => void): Promise<void> {
     if (this.#failure !== undefined) return Promise.reject(this.#failure)
-    this.#step = deferred()
+    this.#step = Promise.withResolvers<void>()
     start(this.#step.resolve)
     return this.#step.promise
   }

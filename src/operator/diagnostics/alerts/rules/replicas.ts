@@ -1,5 +1,5 @@
 /** Alerts about a service or pool that has a `scale` setting. */
-import { type AlertTypes, count, groupBy, ifKnown, say, shell } from '../../../../base/tools/index.ts'
+import { type AlertTypes, count, ifKnown, say, shell } from '../../../../base/tools/index.ts'
 import { getApplicationPrefix } from '../../../../cluster/tags/index.ts'
 import type { UnschedulableReason } from '../../../../cluster/tags/local-replicas.ts'
 import type { ReplicaHost, Replicas } from '../../../../replicas/autoscaler/index.ts'
@@ -120,7 +120,7 @@ export const REPLICA_ALERTS: AlertTypes<ReplicaAlert> = {
     severity: 'info',
     summary: ({ name }) => say`The hosts of ${name} have different scale settings`,
     description: ({ name, replicas }) => {
-      const groups = [...groupBy(replicas.hosts, formatScaleLimits)].slice(0, GROUPS_MAX)
+      const groups = [...Map.groupBy(replicas.hosts, formatScaleLimits)].slice(0, GROUPS_MAX)
       const settings = groups.map(([limits, hosts]) => say`${limits} on ${namesOf(hosts)}`).join('; ')
       return say`services.${name}.scale differs between hosts (${settings}). The highest limits apply: ${formatScaleLimits(replicas)}`
     },
@@ -169,7 +169,7 @@ export function describeUnschedulableHost({
 function explainNoCapacity({ replicas }: ReplicasCase): string {
   const { hosts, lostHosts } = replicas
   const groups = [
-    ...groupBy(hosts, describeUnschedulableHost),
+    ...Map.groupBy(hosts, describeUnschedulableHost),
     ...(lostHosts.length > 0 ? [['lost', lostHosts] as const] : []),
   ]
   return `no more replicas can start on ${groups.map(([note, same]) => say`${namesOf(same)} (${note})`).join(', ')}`

@@ -5,7 +5,6 @@ import {
   age,
   type AlertTypes,
   count,
-  groupBy,
   ifKnown,
   memoize,
   type NextStep,
@@ -311,7 +310,7 @@ function failsMoreOftenThanPeers({ server, facts }: Case): boolean {
  */
 const sumRecentRequestsByPool = memoize((facts: Facts) => {
   const serving = facts.servers.filter(({ state }) => state === 'ready')
-  const sums = [...groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
+  const sums = [...Map.groupBy(serving, ({ balancer, pool }) => `${balancer} ${pool}`)].map(
     ([key, servers]) => {
       const recent = servers.flatMap(server => server.recent ?? [])
       return [key, { requests: sumOf(recent, 'requests'), failed: sumOf(recent, 'failed') }] as const
