@@ -1,5 +1,5 @@
 /** A real rsyslog that receives logs. */
-import { copyFileSync, mkdtempSync, rmSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { freshNet } from './namespaces.ts'
@@ -73,8 +73,17 @@ export class Rsyslog implements AsyncDisposable {
     await this.#process?.killAndWait(signal)
   }
 
-  signal(signal: NodeJS.Signals): void {
-    this.#process?.child.kill(signal)
+  /**
+   * Suspends rsyslog, and waits until all its threads have stopped. On a busy machine, they can keep
+   * acknowledging messages for a while after the signal was sent.
+   */
+  async freeze(): Promise<void> {
+    const child = this.#process?.child
+    if (child?.kill('SIGSTOP') !== true) throw new Error('rsyslogd is not running')
+    const threads = `/proc/${child.pid}/task`
+    const isStopped = (id: string) =>
+      linesOf(`${threads}/${id}/status`).some(line => line.startsWith('State:\tT'))
+    await until(() => readdirSync(threads).every(isStopped))
   }
 
   messages(): SyslogMessage[] {

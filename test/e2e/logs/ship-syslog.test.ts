@@ -41,7 +41,7 @@ test('over RELP, rsyslog receives every line of a service, even if rsyslog and t
 
   // Lines sent while rsyslog is frozen reach the kernel, but never rsyslog. With plain TCP, they would
   // be lost.
-  rsyslog.signal('SIGSTOP')
+  await rsyslog.freeze()
   await untilMoreIsWritten()
   await untilMoreIsWritten()
   await rsyslog.end('SIGKILL')

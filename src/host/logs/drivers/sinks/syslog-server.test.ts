@@ -8,7 +8,7 @@ import { makeCertificate } from '../../../../../test/harness/certificates.ts'
 import { Rsyslog } from '../../../../../test/harness/rsyslog.ts'
 import { Tier } from '../../../../../test/harness/tier.ts'
 import { eventually, until } from '../../../../../test/harness/wait.ts'
-import { logRecord } from '../../../../../test/support/log-record.ts'
+import { logRecord, numberedRecords } from '../../../../../test/support/log-record.ts'
 import { type Clock, systemClock } from '../../../../base/tools/index.ts'
 import { syslogServerSink } from './syslog-server.ts'
 
@@ -87,9 +87,9 @@ test('over RELP, a batch fails while rsyslog is frozen or down, and is delivered
   await using rsyslog = await new Rsyslog().start()
   const sink = openSink({ url: rsyslog.url('relp') })
   await sink.write([logRecord('first')], signal)
-  const page = [...Array.from({ length: 3_000 }, (_, i) => logRecord(`line ${i}`)), logRecord('last')]
+  const page = [...numberedRecords(3_000), logRecord('last', { id: 'n1/web/g/3000' })]
 
-  rsyslog.signal('SIGSTOP')
+  await rsyslog.freeze()
   await expect(sink.write(page, AbortSignal.timeout(200))).rejects.toThrow(
     'did not accept the log lines in time',
   )
