@@ -206,7 +206,8 @@ test('a regular expression that would take a backtracking matcher years is evalu
   expect(new LinearRegex('(.*.*.*.*)*x').test(text)).toBe(false)
   expect(() => new LinearRegex('((a{1000}){1000}){1000}')).toThrow('too large')
   expect(() => new LinearRegex('(abcdefgh){1000}')).toThrow('too large')
-  expect(() => new LinearRegex('('.repeat(400))).toThrow('missing closing')
+  expect(() => new LinearRegex('('.repeat(200))).toThrow('missing closing')
+  expect(() => new LinearRegex('('.repeat(400))).toThrow('nests too deeply')
 })
 
 test('regular expressions match as they do in RegExp wherever RE2 and JavaScript have the same syntax', () => {
