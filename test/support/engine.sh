@@ -107,7 +107,7 @@ make_node() {
   fi
   printf 'FROM debian:bookworm-slim\nRUN %s\nCOPY usr /usr\n' \
     'apt-get update && apt-get install -y libatomic1 && rm -rf /var/lib/apt/lists/*' >"$files/node/Dockerfile"
-  build node:26-bookworm-slim "$files/node"
+  build node:26-bookworm-slim --network host "$files/node"
 }
 
 # Builds the images `muster` and `muster-haproxy` from $files/clone, a copy of this repository.
