@@ -3,6 +3,7 @@
  * only loaded when an order is due.
  */
 import { Agent } from 'node:https'
+import 'reflect-metadata' // acme-client uses @peculiar/x509, which fails to load without it
 import acme, { type Authorization, type Order } from 'acme-client'
 import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
 import type { AcmeAccount } from '../acme-account.ts'
