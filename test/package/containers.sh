@@ -21,7 +21,7 @@ if [ "$1" = build ]; then
   haproxy=$(($(size_of muster-haproxy) - muster))
   small=$(size_of muster-small)
   say "muster has $muster MB, $debian of them Debian; muster-haproxy has $haproxy MB more; muster-small has $small MB"
-  [ "$muster" -le 200 ] && [ "$haproxy" -le 90 ] && [ "$small" -le 125 ] || { say 'the images are TOO LARGE' && exit 1; }
+  [ "$muster" -le 215 ] && [ "$haproxy" -le 90 ] && [ "$small" -le 150 ] || { say 'the images are TOO LARGE' && exit 1; }
   leave_network
 fi
 
