@@ -27,7 +27,7 @@ COPY package.json package-lock.json .npmrc ./
 RUN npm ci
 COPY --from=source /source .
 RUN node scripts/build.mjs
-# Collect everything that the agent needs in one directory. Stripping the debug symbols makes Node 18 MB smaller. tini
+# Collect everything that the agent needs in one directory. Stripping the debug symbols makes Node 33 MB smaller. tini
 # is statically linked so that it also runs in images with an older glibc. Node needs libatomic, which most slim images
 # don't have, so it gets its own copy.
 WORKDIR /usr/lib/muster

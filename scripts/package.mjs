@@ -136,7 +136,7 @@ for (const architecture of architectures) makeDebianPackage(architecture)
 function makeDebianPackage(architecture) {
   const names = ARCHITECTURES[architecture]
   const node = packagedNode(names.node)
-  // Strip the debug symbols, which make up 18 MB of Node's 127 MB.
+  // Strip the debug symbols, which make up 33 MB of Node's 154 MB.
   run(`${names.gnu}-strip`, join(node, 'bin/node'), '-o', join(lib, 'node'))
   const licenses = ['packaging/copyright', join(lib, 'dist/licenses.txt'), join(node, 'LICENSE')]
   write(join(doc, 'copyright'), licenses.map(path => readFileSync(path, 'utf8')).join('\n'))
