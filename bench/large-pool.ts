@@ -116,8 +116,11 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
 
   bench.note('single changes')
   const times = { add: [] as number[], drain: [] as number[], remove: [] as number[] }
-  const changesBeganMs = cpuMs(pid)
-  for (let slice = 0; slice < CHANGES; slice++)
+  const check = ['-c', '-q', '-f', join(balancer.directory, 's/haproxy.cfg')]
+  const checkMs: number[] = []
+  let changesCpuMs = 0
+  for (let slice = 0; slice < CHANGES; slice++) {
+    const cpuBeforeMs = cpuMs(pid)
     for (const kind of ['add', 'drain', 'remove'] as const) {
       // The new endpoint is drained, and then removed together with an old one.
       const count = { add: PER_SLICE + 1, drain: PER_SLICE + 1, remove: PER_SLICE - 1 }[kind]
@@ -127,17 +130,17 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
       )
       await pause(BETWEEN_MS)
     }
-  const perChangeMs = (cpuMs(pid) - changesBeganMs) / (3 * CHANGES)
+    changesCpuMs += cpuMs(pid) - cpuBeforeMs
+    // Measure the baseline between the changes, because a shared machine's speed varies within a minute.
+    checkMs.push(await timeOf(async () => execFileSync(programPath('haproxy'), check)))
+  }
+  const perChangeMs = changesCpuMs / (3 * CHANGES)
   bench.each('changes', times)
 
   bench.note('all slices change')
   for (let slice = 0; slice < SLICE_COUNT; slice++) await service.set(slice, PER_SLICE, 10)
   const burstMs = await untilActive(balancer, ENDPOINTS - 10 * SLICE_COUNT)
   const statusMs = await timeOf(() => balancer.status())
-  const check = ['-c', '-q', '-f', join(balancer.directory, 's/haproxy.cfg')]
-  const checkMs: number[] = []
-  while (checkMs.length < 3)
-    checkMs.push(await timeOf(async () => execFileSync(programPath('haproxy'), check)))
   bench.ratio(
     "large pool: one change / HAProxy's check of the file",
     median(Object.values(times).flat()) / median(checkMs),
