@@ -30,7 +30,8 @@ home=$SITE_FILES/home laptop=$SITE_FILES/laptop
 { echo "ada:x:4321:4321::$home:/bin/sh" && cat /etc/passwd; } >"$SITE_FILES/passwd"
 mount --bind "$SITE_FILES/passwd" /etc/passwd
 mkdir -p "$home/.ssh" "$home/.cache/muster" "$home/muster"
-cp "$SITE_NODE" node_modules/.cache/runtimes/* "$home/.cache/muster"
+cp "$SITE_NODE" "$home/.cache/muster"
+cp node_modules/.cache/runtimes/* "$home/.cache/muster" # may include the same Node
 cp -r bin dist packaging examples package.json test/package/deploy test/harness/shop-app.cjs "$home/muster"
 ssh-keygen -q -t ed25519 -N '' -f "$home/.ssh/id_ed25519"
 printf '[user]\nname = Ada\nemail = ada@example.org\n[init]\ndefaultBranch = main\n' >"$home/.gitconfig"
