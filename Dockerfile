@@ -29,7 +29,7 @@ COPY --from=source /source .
 RUN node scripts/build.mjs
 # Collect everything that the agent needs in one directory. Stripping the debug symbols makes Node 33 MB smaller. tini
 # is statically linked so that it also runs in images with an older glibc. Node needs libatomic, which most slim images
-# don't have, so it gets its own copy.
+# don't have, so the directory includes that library too.
 WORKDIR /usr/lib/muster
 RUN mkdir bin lib \
   && strip /usr/local/bin/node -o bin/node \

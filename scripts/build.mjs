@@ -27,7 +27,7 @@ for (const signal of ['SIGINT', 'SIGTERM', 'SIGHUP']) process.on(signal, () => p
 /**
  * The built-in modules that are loaded with `getBuiltinModule` instead of `import`. An `import` reads
  * all of a module's properties, which makes Node load fetch, WebSocket and all CA certificates. That
- * costs each process 7 MiB and 0.1 s.
+ * cost each process 7 MiB and 0.1 s when it was measured on Node 24.
  */
 const COSTLY = ['node:crypto', 'node:http', 'node:https', 'node:tls']
 const withoutGetters = {
