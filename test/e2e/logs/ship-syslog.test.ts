@@ -68,14 +68,17 @@ test('over RELP, rsyslog receives every line of a service, even if rsyslog and t
 /** The programs that the `muster-small` image contains. */
 const PROGRAMS = 'sh dd env flock mkfifo fallocate getent id setpriv'
 
-/** Builds an image like `muster-small` from this machine's programs. */
+/**
+ * Builds an image like `muster-small` from this machine's programs. The image includes `ld.so.cache`,
+ * because the dynamic linker needs it to find libraries outside its default directories.
+ */
 function importImage(engine: TestEngine, name: string): void {
   const root = join(engine.directory, name)
   mkdirSync(join(root, 'tmp'), { recursive: true })
   for (const part of ['bin', 'dist', 'package.json'])
     cpSync(join(MUSTER, '../..', part), join(root, 'muster', part), { recursive: true })
   const script = `programs=$(which ${PROGRAMS}) && libraries=$(ldd $programs "$1" | grep -o '/\\S* (' | cut -d ' ' -f 1 | sort -u)
-    cp --parents -L $libraries /etc/passwd /etc/group . && mkdir -p bin && cp -L $programs bin && cp -L "$1" bin/node
+    cp --parents -L $libraries /etc/ld.so.cache /etc/passwd /etc/group . && mkdir -p bin && cp -L $programs bin && cp -L "$1" bin/node
     tar -c . | docker import - ${name}`
   const env = { ...process.env, DOCKER_HOST: `unix://${engine.socket}` }
   execFileSync('sh', ['-ec', script, 'sh', process.execPath], { cwd: root, env })
