@@ -208,7 +208,7 @@ export class OperatorDrains {
       ({ hasOtherPlace }) => !hasOtherPlace,
     )
     if (stuck === undefined) return
-    const advice = `Add a host, or reduce the number of replicas with ${shell`muster scale ${stuck.service} N`}`
+    const advice = `If replicas on other hosts are still stopping, try again once they have exited. Otherwise add a host, or reduce the number of replicas with ${shell`muster scale ${stuck.service} N`}`
     throw new RefusedError(
       refusalText(
         `${stuck.service} cannot run on any other host, so it would have too few replicas. ${advice}`,
