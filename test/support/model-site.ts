@@ -121,6 +121,8 @@ export class ModelHost {
   readonly applications = new Map<string, ModelApplication>()
   /** The numbered rows in each volume, keyed by the result of `sourceOf`. */
   readonly volumes = new Map<string, number[]>()
+  /** The `lostAfterDeploy` of each volume's record, keyed by the result of `sourceOf`. */
+  readonly lostAfterDeploy = new Map<string, number>()
   muster: Survey | undefined
   isDown = false
   /** True if the host is still reachable over SSH while a restore skips it. */
@@ -445,8 +447,10 @@ export class ModelSite {
     if (host.muster?.agent === undefined) return undefined
     const { complete, stored, databases, fence, ...others } = host.application(name)
     const found = others.volumes.volumes.map(volume => {
-      const rows = host.volumes.get(sourceOf(name, volume.name))
-      return [volume.name, { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }]
+      const source = sourceOf(name, volume.name)
+      const rows = host.volumes.get(source)
+      const state = { hasFiles: !!rows?.length, isLost: rows === undefined, lacksBytes: 0 }
+      return [volume.name, { ...state, lostAfterDeploy: host.lostAfterDeploy.get(source) }]
     })
     const [inCluster] = this.hosts
       .flatMap(each => each.application(name).complete)
@@ -697,13 +701,15 @@ export class ModelSite {
     own.trees.push(...trees, ...(release.standbyTrees ?? []))
     own.stored.set(id, JSON.parse(JSON.stringify(release)))
     own.salt = salt ?? own.salt
-    const { volumes } = this.host(label)
+    const { volumes, lostAfterDeploy } = this.host(label)
     for (const { mounts } of Object.values(release.settings.services))
       for (const { volume } of filterWritableMounts(mounts)) {
         const source = sourceOf(name, volume)
         const hasHad = own.volumes.volumes.some(each => each.name === volume && each.host === label)
         // A lost volume isn't created again unless the operator has accepted the loss.
-        if (!volumes.has(source) && (!hasHad || acceptsLoss.includes(volume))) volumes.set(source, [])
+        if (volumes.has(source) || (hasHad && !acceptsLoss.includes(volume))) continue
+        volumes.set(source, [])
+        if (hasHad) lostAfterDeploy.set(source, own.volumes.deploy)
       }
   }
 

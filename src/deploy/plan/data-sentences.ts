@@ -105,16 +105,14 @@ export const DATA_REFUSALS = {
         service: string
         paths: Names
         dropped: Names
-        instead: readonly (VolumeOnHost & { isOlder: boolean })[]
+        instead: readonly VolumeOnHost[]
       } & Carried
     >,
     wording: Wording,
   ) => {
     const { manual, fileOption } = wording
     const { volume, on, service, paths, dropped, instead } = left
-    const others = instead.map(
-      each => `${volumeText(each)}${each.isOlder ? ' (which is outdated)' : ''}`,
-    )
+    const others = instead.map(volumeText)
     const moves = instead.some(each => each.volume === volume)
     const line =
       volume !== DATA_DIR
@@ -199,14 +197,16 @@ export const DATA_REFUSALS = {
     `this deploy would move existing files into the volume ${volume} and replace that volume at the same time. Add the new path in a separate deploy`,
   'volume-host-skipped': (named: VolumeOnHost) =>
     `${volumeText(named)} has yet to be created, so that host cannot be skipped`,
-  'volume-older': (refusal: VolumeConsent<{ isReplaced?: boolean }>) =>
-    refusal.isReplaced
-      ? `this release needs ${volumeText(refusal)}, which an earlier deploy stopped using. Its directory was replaced or its host was reinstalled since then, so its contents are of unknown age. If the volume is on a separate disk, check that the disk is mounted\nTo start with the files that are there now, ${consentText(refusal)}`
-      : `this release would use data that an earlier deploy left in ${volumeText(refusal)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(refusal)}`,
+  'volume-older': (refusal: VolumeConsent) =>
+    `this release would use data that an earlier deploy left in ${volumeText(refusal)}. Anything written since then is missing from that data. To use that data anyway, ${consentText(refusal)}`,
+  'unused-volume-replaced': (refusal: VolumeConsent) =>
+    `this release needs ${volumeText(refusal)}, which an earlier deploy stopped using. Its directory was replaced or its host was reinstalled since then, so its contents are of unknown age. If the volume is on a separate disk, check that the disk is mounted\nTo start with the files that are there now, ${consentText(refusal)}`,
+  'unused-volume-unchecked': (refusal: VolumeConsent) =>
+    `this release needs ${volumeText(refusal)}, which an earlier deploy stopped using. Muster could not inspect that volume, for example because Docker is not running or the host was skipped or reinstalled\nTo start with that volume even if it is outdated or EMPTY, ${consentText(refusal)}`,
   'unused-volume-empty': (refusal: VolumeConsent) =>
     `this release needs ${volumeText(refusal)}, which an earlier deploy stopped using and which is now empty or gone. If the volume is on a separate disk, mount that disk\nTo start with that volume EMPTY, ${consentText(refusal)}`,
   'unused-volume-elsewhere': (refusal: VolumeConsent<{ to: string }>) =>
-    `an earlier deploy stopped using ${volumeText(refusal)}, and this release would use a new volume with that name on ${refusal.to}. To use the earlier volume, list ${refusal.on} in "hosts", and give the service: hosts: [${refusal.on}]\nTo start WITHOUT the earlier data, ${consentText(refusal)}`,
+    `an earlier deploy stopped using ${volumeText(refusal)}, and this release would use a separate volume with that name on ${refusal.to}. To use the most recent data, list ${refusal.on} in "hosts", and give the service: hosts: [${refusal.on}]\nTo start WITHOUT the data on ${refusal.on}, ${consentText(refusal)}`,
   'volume-split': (refusal: VolumeConsent<{ to: string }>) =>
     `${volumeText(refusal)} contains data, but ${refusal.to} would start without it. Hosts do not share a volume. To make all replicas use the existing data, add this line to the services that use the volume: hosts: [${refusal.on}]\nIf ${refusal.to} should have separate data, ${consentText(refusal)}`,
   'volume-of-other-name': (refusal: VolumeConsent<{ other: string } & Carried>, wording: Wording) =>

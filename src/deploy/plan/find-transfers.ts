@@ -95,9 +95,8 @@ function* findForeignSource(
 ): RuleResults<ForeignSource | undefined> {
   const { intent, members, application } = site
   // There is nothing to transfer if an earlier round of this command or an interrupted command already
-  // did it, or if the operator agreed to abandon the data.
-  if (isConsentGiven(site, former?.filledBy) || (former && isLeftBehindWithConsent(site, former)))
-    return undefined
+  // did it.
+  if (isConsentGiven(site, former?.filledBy)) return undefined
   const isShared = next.some(other => other !== use && other.name === use.name)
   const path = intent.kind === 'deploy' ? intent.imports?.[use.name] : undefined
   let source: TransferSource | undefined
@@ -106,7 +105,8 @@ function* findForeignSource(
   else if (intent.kind === 'restore') {
     if (isSelectedForRestore(site, intent, use.name, former))
       source = findRestoreSource(site, intent, use, { former, isShared })
-  } else if (
+  } else if (former && isLeftBehindWithConsent(site, former)) return undefined
+  else if (
     former === undefined ||
     !application.hosts.some(({ destination }) => toHostLabel(destination) === former.host)
   ) {
@@ -134,6 +134,10 @@ function* findForeignSource(
   return { source, token }
 }
 
+/**
+ * Returns true if the operator agreed to continue without a volume's data. That consent only cancels the
+ * transfers that Muster proposes itself, and never an import or a restore that the operator asked for.
+ */
 function isLeftBehindWithConsent(site: Pick<Site, 'intent' | 'history'>, former: KnownVolume): boolean {
   const { token } = buildVolumeConsent(site, 'volume-left', former)
   return isConsentGiven(site, token) || isLossAccepted(site, former)

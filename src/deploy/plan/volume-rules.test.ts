@@ -240,14 +240,20 @@ test('a rollback asks before it starts a removed database whose volume is gone',
   expect(await site.run({ kind: 'rollback', file, accepts: ['unused-volume-empty'] })).toBe('complete')
 })
 
-/** Deploys a database on host `a`, writes a row, and then deploys the application without it. */
-async function siteWithRemovedDatabase(): Promise<ModelSite> {
+const WITHOUT_DATABASE = { ...fileOf(FIRST), services: { web: fileOf(FIRST).services['web'] } }
+
+/** Deploys a database, and writes a row. */
+async function siteWithDatabase(dbHost = 'a'): Promise<ModelSite> {
   const site = new ModelSite('lan', 'lan')
-  const file = fileOf(FIRST)
-  const { db: _, ...services } = file.services
-  await site.run({ file })
-  site.host('a').volumes.set('shop_data', [1])
-  await site.run({ file: { ...file, services }, accepts: [...HARMLESS, 'volume-left'] })
+  await site.run({ file: fileOf({ ...FIRST, dbHost }) })
+  site.host(dbHost).volumes.set('shop_data', [1])
+  return site
+}
+
+/** Deploys a database, writes a row, and then deploys the application without the database. */
+async function siteWithRemovedDatabase(dbHost = 'a'): Promise<ModelSite> {
+  const site = await siteWithDatabase(dbHost)
+  await site.run({ file: WITHOUT_DATABASE, accepts: [...HARMLESS, 'volume-left'] })
   return site
 }
 
@@ -298,7 +304,99 @@ test('a deploy that returns to an earlier volume asks separately if that volume 
   site.host('a').volumes.delete('shop_data')
 
   expect(site.plan({ file: fileOf(FIRST), accepts: HARMLESS }).refusals).toMatchObject([
-    { code: 'volume-left', volume: 'pgdata', instead: [{ volume: 'data', isOlder: true }] },
+    { code: 'volume-left', volume: 'pgdata', instead: [{ volume: 'data' }] },
     { code: 'unused-volume-empty', volume: 'data', on: 'a' },
+  ])
+})
+
+test.each([
+  ['outdated', 'volume-older', () => {}],
+  ['gone', 'unused-volume-empty', (volumes: Map<string, number[]>) => volumes.delete('shop_data')],
+])(
+  'a deploy names the host with newer data if a removed database returns to a copy that is %s',
+  async (_, code, change) => {
+    const site = await siteWithDatabase()
+    await site.run({ file: fileOf({ ...FIRST, dbHost: 'b' }), accepts: HARMLESS })
+    change(site.host('a').volumes)
+    await site.run({ file: WITHOUT_DATABASE, accepts: [...HARMLESS, 'volume-left'] })
+
+    expect(site.plan({ file: fileOf(FIRST), accepts: HARMLESS }).refusals).toMatchObject([
+      { code: 'unused-volume-elsewhere', volume: 'data', on: 'b', to: 'a' },
+      { code, volume: 'data', on: 'a' },
+    ])
+  },
+)
+
+test('consent to use an intact unused volume does not cover other files in its place', async () => {
+  const site = await siteWithRemovedDatabase()
+  const file = fileOf(FIRST)
+  const { accepted = [] } = site.withTokens({ file, accepts: [...HARMLESS, 'volume-older'] })
+  expect(site.plan({ file, accepted }).refusals).toEqual([])
+  // The disk is unmounted, and the directory under its mount point has files.
+  const { found } = site.reportOf('a', 'shop') ?? {}
+  site.host('a').lie = { found: { ...found, data: { hasFiles: true, isLost: true } } }
+
+  expect(site.plan({ file, accepted }).refusals).toMatchObject([{ code: 'unused-volume-replaced' }])
+})
+
+test('consent to leave a volume for a new one does not cover returning to an outdated one', async () => {
+  const site = await siteWithDatabase()
+  await site.run({
+    file: fileOf({ ...FIRST, volume: 'pgdata' }),
+    accepts: [...HARMLESS, 'volume-left'],
+  })
+  const { accepted = [] } = site.withTokens({
+    file: fileOf({ ...FIRST, volume: 'fresh' }),
+    accepts: ['volume-left'],
+  })
+
+  expect(site.plan({ file: fileOf(FIRST), accepted, accepts: HARMLESS }).refusals).toMatchObject([
+    { code: 'volume-older', volume: 'data', on: 'a' },
+  ])
+})
+
+test('a rollback warns that a removed database may start empty on a reinstalled host', async () => {
+  const site = await siteWithRemovedDatabase('b')
+  const file = WITHOUT_DATABASE
+  site.reinstall('b')
+  await site.run({ file, accepts: HARMLESS })
+
+  expect(site.plan({ kind: 'rollback', file }).refusals).toMatchObject([
+    { code: 'unused-volume-unchecked', volume: 'data', on: 'b' },
+  ])
+  expect(await site.run({ kind: 'rollback', file, accepts: ['unused-volume-unchecked'] })).toBe(
+    'complete',
+  )
+})
+
+test('the files of a failed empty start are not mistaken for the data of a removed database', async () => {
+  const site = await siteWithRemovedDatabase()
+  const file = fileOf(FIRST)
+  site.host('a').volumes.delete('shop_data')
+  site.beforeStep = ({ kind }) => {
+    if (kind !== 'switch') return undefined
+    site.host('a').volumes.set('shop_data', [99]) // The database initializes its directory.
+    return 'fails'
+  }
+  expect(await site.run({ file, accepts: [...HARMLESS, 'unused-volume-empty'] })).toBe('failed')
+  site.beforeStep = () => {}
+  expect(site.plan({ file, accepts: HARMLESS }).refusals).toMatchObject([
+    { code: 'unused-volume-replaced' },
+  ])
+
+  // Once a deploy has completed with the new directory, its files are the database's data.
+  await site.run({ file, accepts: [...HARMLESS, 'unused-volume-replaced'] })
+  await site.run({ file: WITHOUT_DATABASE, accepts: [...HARMLESS, 'volume-left'] })
+  expect(site.plan({ file, accepts: HARMLESS }).refusals).toMatchObject([{ code: 'volume-older' }])
+})
+
+test('accepting the loss of a volume does not cancel an import into that volume', async () => {
+  const site = await siteWithDatabase()
+  const file = fileOf(FIRST)
+  site.host('a').volumes.delete('shop_data')
+  const { accepted = [] } = site.withTokens({ file, accepts: ['volume-lost'] })
+
+  expect(site.plan({ file, accepted, imports: { data: 'dump.sql' } }).refusals).toMatchObject([
+    { code: 'volume-replaced', transfer: { volume: 'data', source: { kind: 'archive' } } },
   ])
 })

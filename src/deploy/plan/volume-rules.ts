@@ -204,11 +204,7 @@ function* checkExistingVolumes(
           other =>
             other !== use && listNewUsers(other).some(user => isGone || user.service === service),
         )
-        .map(other => ({
-          volume: other.name,
-          on: other.host,
-          isOlder: volumes.some(old => !old.isCurrent && isSameVolume(old, other)),
-        }))
+        .map(other => ({ volume: other.name, on: other.host }))
       const sameServiceUsers = use.users.filter(user => user.service === service)
       // No data is lost if services merely exchange volumes, for example when two services swap names.
       const isTraded =
@@ -282,8 +278,8 @@ function coversWrittenFiles(
 
 /**
  * Checks that a volume of the next release holds the newest data.
- * @param earlierRefusals the refusals from `checkExistingVolumes`. If one of them already says that a service
- *   would switch from its old volume to this one, this volume isn't reported again.
+ * @param earlierRefusals the refusals from `checkExistingVolumes`. If one of them already says that a
+ *   service would switch from its old volume to this one, `volume-split` would only repeat that.
  */
 function* checkVolumeHasNewestData(
   site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
@@ -296,11 +292,6 @@ function* checkVolumeHasNewestData(
   const agent = members.find(({ label }) => label === host)?.agent
   const same = volumes.filter(old => old.name === name)
   const known = same.find(old => old.host === host)
-  const isSubstitute = earlierRefusals.some(
-    refusal =>
-      refusal.code === 'volume-left' &&
-      refusal.instead.some(({ volume, on }) => volume === name && on === host),
-  )
   if (known?.isCurrent) {
     const paths = known.users.flatMap(user => user.paths)
     const returns =
@@ -309,15 +300,18 @@ function* checkVolumeHasNewestData(
     const hasFiles = agent?.found[name]?.hasFiles === true
     if (hasHostLostVolume(agent, known))
       yield { ...buildLossConsent(site, known, hasFiles), allLost: listLostVolumes(site), hasFiles }
-    else if (returns && intent.kind === 'rollback' && !isSubstitute)
+    else if (returns && intent.kind === 'rollback')
       yield { ...buildVolumeConsent(site, 'volume-older', known) }
     return
   }
-  const unused = findUnusedVolumeRefusal(site, use, next)
-  // If this volume replaces another one, the refusal about that one already calls this one outdated.
-  const isRepeated = isSubstitute && unused?.code === 'volume-older' && !unused.isReplaced
-  if (unused && !isRepeated) yield unused
-  if (isSubstitute || unused?.code === 'volume-older') return
+  yield* checkNewerCopyElsewhere(site, use, next)
+  if (known) yield buildVolumeConsent(site, classifyUnusedVolume(site, known), known)
+  const isSubstitute = earlierRefusals.some(
+    refusal =>
+      refusal.code === 'volume-left' &&
+      refusal.instead.some(({ volume, on }) => volume === name && on === host),
+  )
+  if (isSubstitute) return
   const [only, ...others] = same.filter(({ isCurrent }) => isCurrent)
   const holders = labelsOf(members.filter(member => member.agent.found[name]?.hasFiles))
   if (only && others.length === 0) yield { ...buildVolumeConsent(site, 'volume-split', only), to: host }
@@ -334,30 +328,37 @@ function* checkVolumeHasNewestData(
 }
 
 /**
- * Returns the refusal for a volume that an earlier deploy stopped using, or undefined if there is no
- * such volume. Using the volume again always needs the operator's consent, because an intact volume is
- * outdated, and a deleted one looks the same as one whose disk isn't mounted.
+ * Refuses to bring an unused volume back on a host other than the one where it was last used, because
+ * the newest data would stay behind.
  */
-function findUnusedVolumeRefusal(
-  site: Pick<Site, 'intent' | 'members' | 'history' | 'volumes' | 'done'>,
+function* checkNewerCopyElsewhere(
+  site: Pick<Site, 'intent' | 'history' | 'volumes'>,
   use: VolumeUse,
   next: readonly VolumeUse[],
-): VolumeRefusal | undefined {
+): Generator<VolumeRefusal> {
   const copies = site.volumes.filter(({ name }) => name === use.name)
-  const known = copies.find(({ host }) => host === use.host)
-  if (known === undefined) {
-    const [latest] = copies
-    const isAnyUsed = copies.some(copy => copy.isCurrent || next.some(each => isSameVolume(each, copy)))
-    if (latest === undefined || isAnyUsed) return undefined
-    return { ...buildVolumeConsent(site, 'unused-volume-elsewhere', latest, use.host), to: use.host }
-  }
-  const agent = site.members.find(({ label }) => label === use.host)?.agent
-  if (agent?.found[use.name]?.hasFiles === false || isFilledByBuild(site, use))
-    return buildVolumeConsent(site, 'unused-volume-empty', known)
-  return {
-    ...buildVolumeConsent(site, 'volume-older', known),
-    isReplaced: hasHostLostVolume(agent, known),
-  }
+  const [latest] = copies
+  if (latest === undefined || copies.some(({ isCurrent }) => isCurrent)) return
+  if (next.some(each => isSameVolume(each, latest))) return
+  yield { ...buildVolumeConsent(site, 'unused-volume-elsewhere', latest, use.host), to: use.host }
+}
+
+/**
+ * Returns the refusal code for the state of a volume that an earlier deploy stopped using. Using the
+ * volume again always needs the operator's consent, because an intact volume is outdated, and a deleted
+ * one looks the same as one whose disk isn't mounted. The consent token includes this code, so consent
+ * to one state doesn't apply to another.
+ */
+function classifyUnusedVolume(site: Pick<Site, 'members' | 'done'>, volume: KnownVolume) {
+  const agent = site.members.find(({ label }) => label === volume.host)?.agent
+  const found = agent?.found[volume.name]
+  if (found === undefined) return 'unused-volume-unchecked'
+  if (!found.hasFiles || isFilledByBuild(site, volume)) return 'unused-volume-empty'
+  if (hasHostLostVolume(agent, volume)) return 'unused-volume-replaced'
+  // A volume stops looking lost as soon as a deploy accepts the loss, even if that deploy then fails.
+  const lastUse = agent?.volumes.volumes.find(own => own.name === volume.name && own.ip === volume.ip)
+  const wasLostSince = (found.lostAfterDeploy ?? -1) >= (lastUse?.deploy ?? 0)
+  return wasLostSince ? 'unused-volume-replaced' : 'volume-older'
 }
 
 /**

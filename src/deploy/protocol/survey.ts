@@ -63,6 +63,8 @@ const FoundVolume = z.object({
   hasFiles: z.boolean(),
   /** True if the volume is missing, or if `Volumes.inspect` reports it as lost. */
   isLost: z.boolean(),
+  /** Set if the operator once accepted the volume's loss. See `VolumeRecord`. */
+  lostAfterDeploy: z.int().optional(),
   /** The reason why the volume's contents can't be replaced. Absent if they can. */
   obstacle: z.enum(['bind-mount-has-files', 'mount-point', 'other-driver', 'unsafe-parent']).optional(),
   /**

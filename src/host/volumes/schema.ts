@@ -38,6 +38,11 @@ export const VolumeRecord = z.object({
   images: z.array(VolumeImage).default([]),
   /** The result of `hashCredentials` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
+  /**
+   * Set once the operator has accepted the volume's loss. It is the number of the last deploy that had
+   * completed at that time.
+   */
+  lostAfterDeploy: z.int().optional(),
   /** The sequence number of the volume's last snapshot. */
   sequence: z.int().default(0),
 })

@@ -7,7 +7,7 @@ import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
 import { DeployTier } from '../../harness/deploy-tier.ts'
 import { HostEngines } from '../../harness/host-engines.ts'
-import { eventually } from '../../harness/wait.ts'
+import { eventually, until } from '../../harness/wait.ts'
 import { ACCEPT, acceptOptionsIn, runAccepting } from '../../support/accepting.ts'
 import { folderWith } from '../../support/folder-with.ts'
 
@@ -474,6 +474,49 @@ test('a removed database that was copied to a new disk comes back in a deploy wi
   expect(refusal).toContain('of unknown age')
   await deploy(services, 0, ...acceptOptionsIn(refusal))
   expect(readRows()).toContain('written')
+})
+
+test('the files that a failed build left in place of an unmounted disk are not called earlier data', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, jobs, db, readRows, unmount } = await deployWithDisk('memo')
+  await deploy({ jobs }, 0, ACCEPT)
+  unmount()
+  await deploy({ jobs: { ...jobs, build: 'false' }, db }, 1, ACCEPT)
+  expect(readRows()).toContain('start 1')
+
+  expect(await deploy({ jobs, db }, 2)).toContain('check that the disk is mounted')
+})
+
+test('a new database image does not run unannounced on a volume that was copied to a new disk', {
+  tags: 'slow',
+}, async () => {
+  const { deploy, jobs, db, readRows, copyToNewDisk } = await deployWithDisk('album')
+  await deploy({ jobs }, 0, ACCEPT)
+  copyToNewDisk()
+
+  const services = { jobs, db: { ...db, image: 'pg:2' } }
+  const refusal = await deploy(services, 2)
+  expect(refusal).toContain('of unknown age')
+  expect(refusal).toContain('Without a copy, the new image runs on your live data')
+  await deploy(services, 0, ACCEPT)
+  expect(readRows()).toMatch(/written[^]*start 2/)
+})
+
+test('a new database image is tried on a copy of a Docker volume whose directory was replaced', {
+  tags: 'slow',
+}, async () => {
+  const { deploy } = application('ledger')
+  const jobs = { command: 'sleep 600', ...onSecond() }
+  const db = { image: 'pg:1', port: 80, volumes: [`data:${PGDATA}`], ...onSecond() }
+  await deploy({ jobs, db })
+  await deploy({ jobs }, 0, ACCEPT)
+  await until(() => rowsOf('ledger_data') === 'start 1, end')
+  const directory = `${fleet.tier.directory}/docker-2/data-root/volumes/ledger_data/_data`
+  sh(`mv ${directory} ${directory}.old && cp -a ${directory}.old ${directory}`)
+
+  expect(await deploy({ jobs, db: { ...db, image: 'pg:bad' } }, 1, ACCEPT)).toContain('wrong format')
+  expect(rowsOf('ledger_data')).toBe('start 1, end')
 })
 
 test("consent to use the files in a lost volume's place does not start the database empty", {

@@ -39,13 +39,13 @@ export async function inspectVolumes(
     const { directory, exists, record } = state
     const isFilled = directory ? await hasFiles(directory) : exists
     const images = Object.hasOwn(next, name) ? (next[name] ?? []) : []
-    const newImage =
-      isFilled && !state.isLost ? await detectImageChange(volumes, state, images) : undefined
+    const newImage = isFilled ? await detectImageChange(volumes, state, images) : undefined
     const bytes =
       directory && measured.includes(name) ? await measureDirectoryUsage(directory) : Infinity
     found[name] = {
       hasFiles: isFilled,
       isLost: state.isLost || !exists,
+      lostAfterDeploy: record?.lostAfterDeploy,
       obstacle: await volumes.findRenameObstacle(state).catch(() => undefined),
       newImage,
       lacksBytes:

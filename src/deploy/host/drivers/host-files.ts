@@ -217,21 +217,25 @@ export class HostFiles {
   ): Promise<void> {
     await this.#saveVolumeTable()
     const { volumes } = this.data
-    const known = readVolumes(this.#stateDir, this.#application).volumes.map(({ name }) => name)
+    const table = readVolumes(this.#stateDir, this.#application)
+    const known = table.volumes.map(({ name }) => name)
     for (const name of leftovers.filter(each => !known.includes(each))) {
       await resetUnusedVolume(this.data, name, onLine)
-      await volumes.create(name, true)
+      await volumes.acceptLoss(name, table.deploy)
     }
     const mounts = Object.values(release.settings.services).flatMap(service =>
       filterWritableMounts(service.mounts),
     )
     const names = new Set(mounts.map(({ volume }) => volume))
     for (const name of names)
-      await volumes.create(name, acceptsLoss.includes(name)).catch(failure => {
+      try {
+        if (acceptsLoss.includes(name)) await volumes.acceptLoss(name, table.deploy)
+        else await volumes.create(name)
+      } catch (failure) {
         // Ignore failures for Docker volumes, so that processes can still be deployed while Docker is
         // down. The volume is then created when its service first starts.
         if (name === DATA_DIR) throw failure
-      })
+      }
   }
 
   /**

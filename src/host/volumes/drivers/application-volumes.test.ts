@@ -76,7 +76,7 @@ describe.for([
     await expect(start()).rejects.toThrow(VolumeLostError)
     await volumes.create(DATA_DIR)
     await expect(start()).rejects.toThrow('muster restore --volume DATA_DIR')
-    await volumes.create(DATA_DIR, true)
+    await volumes.acceptLoss(DATA_DIR, 1)
     expect(await start()).toBe('started')
   })
 

@@ -151,24 +151,41 @@ export class Volumes {
 
   /**
    * Creates a volume's directory if it is missing, and adds a record for the volume if it has none. A
-   * volume is lost if its recorded directory has disappeared, or was replaced or emptied. By default,
-   * such a volume still counts as lost after this call.
-   * @param acceptsLoss if true, a lost volume's current directory is recorded as the valid one. Only
-   *   pass true with the operator's consent.
+   * volume is lost if its recorded directory has disappeared, or was replaced or emptied. Such a volume
+   * still counts as lost after this call.
    */
-  async create(name: string, acceptsLoss = false): Promise<void> {
+  async create(name: string): Promise<void> {
     const source = this.resolveMountSource(name)
     if (name === DATA_DIR) this.createDataDir()
     else if (isBindMount(source)) {
       if (!existsSync(source)) mkdirSync(source, { recursive: true })
     } else await this.docker.execute('POST', '/volumes/create', { body: { Name: source } })
-    const { record, isLost } = await this.inspect(name)
     const { identity } = await this.#locate(name)
-    if (identity === undefined || (record !== undefined && !(isLost && acceptsLoss))) return
-    const sequence = record?.sequence ?? 0
+    if (identity === undefined || this.readRecords().volumes.some(each => each.name === name)) return
     await this.updateRecords(records =>
-      withRecord(records, { name, identity, hadData: false, images: [], sequence }),
+      withRecord(records, { name, identity, hadData: false, images: [], sequence: 0 }),
     )
+  }
+
+  /**
+   * Like `create`, but if the volume is lost, records its current directory as the valid one. Only call
+   * this with the operator's consent.
+   * @param lastDeploy the number of the last completed deploy
+   */
+  async acceptLoss(name: string, lastDeploy: number): Promise<void> {
+    await this.create(name)
+    const { isLost } = await this.inspect(name)
+    const { directory, identity } = await this.#locate(name)
+    if (!isLost || identity === undefined) return
+    // Existing files are probably a copy of the volume, so keep the record of the images that wrote
+    // them. Otherwise a new image would run on those files without being tested on a copy first.
+    const isEmpty = directory === undefined || !(await hasFiles(directory))
+    await this.updateRecord(name, () => ({
+      identity,
+      hadData: false,
+      lostAfterDeploy: lastDeploy,
+      ...(isEmpty && { images: [], credentials: undefined }),
+    }))
   }
 
   /** Creates the directory of `DATA_DIR` if it is missing, without recording it as a volume. */
