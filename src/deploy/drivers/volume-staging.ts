@@ -30,7 +30,7 @@ export async function stageBeforeStop(
     )
   for (const host of hosts) await callHost(work, host, 'pullImages', { release })
   for (const { volume, to, source } of transfers)
-    if (source.kind === 'in-place') await callHost(work, to, 'backUp', { volume })
+    if (source.kind === 'in-place' && source.takesBackup) await callHost(work, to, 'backUp', { volume })
   try {
     await fence(true)
     await stageAndVerifyVolumes(early, input, work, hosts)

@@ -222,15 +222,15 @@ export const DATA_REFUSALS = {
       service: string
       obstacle: ReplaceBlocker | undefined
       bytes: number
-      hasBackup: boolean
+      takesBackup: boolean
     }>,
     { fileOption }: Wording,
   ) =>
     [
       `${refusal.service} is changing to a new image, but Muster can't try it on a copy of ${volumeText(refusal)}, because ${refusal.obstacle ? OBSTACLES[refusal.obstacle] : `the disk needs ${formatBytes(refusal.bytes)} more free space`}. Without a copy, the new image runs on your live data, and could destroy that data if something goes wrong`,
-      refusal.hasBackup
+      refusal.takesBackup
         ? `To take a backup and then change the image in place, ${consentText(refusal)}`
-        : `That volume has no backups, so first run: ${shell`muster volumes export ${refusal.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(refusal)}`,
+        : `Muster will not take a backup of that volume, so first copy its directory, or run: ${shell`muster volumes export ${refusal.volume} DIRECTORY`}${fileOption}\nThen, to change the image in place, ${consentText(refusal)}`,
     ].join('\n'),
   'credentials-change': (
     refusal: VolumeConsent<{ service: string; variables: Names }>,

@@ -4,7 +4,7 @@
  * come from.
  */
 import { toHostLabel } from '../../application/index.ts'
-import { isBindMount, isDatabaseServerMount } from '../../host/volumes/index.ts'
+import { filterWritableMounts, isBindMount, isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { isSameVolume, type VolumeUse, listWritableMounts } from '../../replicas/applications/index.ts'
 import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
 import { buildVolumeConsent, isConsentGiven, isLossAccepted } from './consent.ts'
@@ -243,10 +243,23 @@ function* findSourceForImageChange(
   if (server === undefined && isBindMount(use.name)) return undefined
   if (obstacle === undefined && lacksBytes === 0) return { kind: 'copy' }
   const inPlace = buildVolumeConsent(site, 'no-copy-for-image', subject)
-  const hasBackup = isBackedUp(use.name, site.application.backup)
+  const takesBackup = known !== undefined && canBackUpNow(site, known)
   if (!isConsentGiven(site, inPlace.token))
-    yield { ...inPlace, service, obstacle, bytes: lacksBytes, hasBackup }
-  return { kind: 'in-place' }
+    yield { ...inPlace, service, obstacle, bytes: lacksBytes, takesBackup }
+  return { kind: 'in-place', takesBackup }
+}
+
+/** A host only backs up the volumes that its running release uses, and that aren't lost. */
+function canBackUpNow(
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
+  volume: KnownVolume,
+): boolean {
+  const { agent } = site.members.find(({ label }) => label === volume.host) ?? {}
+  const isInUse = Object.values(agent?.running?.settings.services ?? {}).some(({ mounts }) =>
+    filterWritableMounts(mounts).some(mount => mount.volume === volume.name),
+  )
+  const isLost = agent?.found[volume.name]?.isLost === true || isLossAccepted(site, volume)
+  return isInUse && !isLost && isBackedUp(volume.name, site.application.backup)
 }
 
 /**

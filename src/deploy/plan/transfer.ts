@@ -28,11 +28,10 @@ export type TransferSource =
   | { kind: 'files'; from: string }
   /** A dump of the volume's database, for loading into a different major version of PostgreSQL. */
   | { kind: 'dump'; from: string; major: number }
-  /**
-   * The volume's own contents, when the service changes to a new image. `copy` tries the image on a
-   * copy, and `in-place` tries it on the original.
-   */
-  | { kind: 'copy' | 'in-place' }
+  /** The volume's own contents, when the service changes to a new image, which is tried on a copy. */
+  | { kind: 'copy' }
+  /** Like `copy`, but the image is tried on the original, after a backup if `takesBackup` is true. */
+  | { kind: 'in-place'; takesBackup: boolean }
   /** The volume's own contents, plus files that a replica wrote outside the volume. */
   | ({ kind: 'written' } & MovedFiles)
   /** Files to import from a path on the user's machine. */

@@ -400,3 +400,35 @@ test('accepting the loss of a volume does not cancel an import into that volume'
     { code: 'volume-replaced', transfer: { volume: 'data', source: { kind: 'archive' } } },
   ])
 })
+
+test("a removed service that returns to its own volume is not pointed to another service's volume", async () => {
+  const site = new ModelSite('lan', 'lan')
+  const first = { command: 'work', data: true, hosts: 'a' }
+  const second = { ...first, hosts: 'b' }
+  const web = { command: 'serve', domains: 'shop.example.org' }
+  await site.run({ file: { services: { web, first, second } } })
+  for (const host of site.hosts) host.volumes.set(sourceOf('shop', 'DATA_DIR'), [1])
+  await site.run({ file: { services: { web } }, accepts: [...HARMLESS, 'volume-left'] })
+
+  expect(site.plan({ file: { services: { web, second } }, accepts: HARMLESS }).refusals).toMatchObject([
+    { code: 'volume-older', on: 'b' },
+  ])
+})
+
+test.each([
+  ['in use', siteWithDatabase, false, true],
+  ['lost', siteWithDatabase, true, false],
+  ['unused', siteWithRemovedDatabase, false, false],
+])(
+  'an image change without a copy only promises a backup if one can be taken: the volume is %s',
+  async (_, createSite, isLost, takesBackup) => {
+    const site = await createSite()
+    const { found } = site.reportOf('a', 'shop') ?? {}
+    const data = { hasFiles: true, isLost, newImage: 'name', lacksBytes: 1 } as const
+    site.host('a').lie = { found: { ...found, data } }
+
+    expect(site.plan({ file: fileOf({ ...FIRST, image: 'postgres:15.1' }) }).refusals).toContainEqual(
+      expect.objectContaining({ code: 'no-copy-for-image', takesBackup }),
+    )
+  },
+)

@@ -305,7 +305,12 @@ function* checkVolumeHasNewestData(
     return
   }
   yield* checkNewerCopyElsewhere(site, use, next)
-  if (known) yield buildVolumeConsent(site, classifyUnusedVolume(site, known), known)
+  if (known) {
+    const code = classifyUnusedVolume(site, known)
+    yield buildVolumeConsent(site, code, known)
+    // `volume-split` below is only for a host that would start without any data.
+    if (code !== 'unused-volume-empty') return
+  }
   const isSubstitute = earlierRefusals.some(
     refusal =>
       refusal.code === 'volume-left' &&
@@ -340,6 +345,10 @@ function* checkNewerCopyElsewhere(
   const [latest] = copies
   if (latest === undefined || copies.some(({ isCurrent }) => isCurrent)) return
   if (next.some(each => isSameVolume(each, latest))) return
+  // Services on different hosts can have unrelated volumes with the same name.
+  const own = copies.find(({ host }) => host === use.host)
+  const services = [...use.users, ...(own?.users ?? [])].map(({ service }) => service)
+  if (own && !latest.users.some(({ service }) => services.includes(service))) return
   yield { ...buildVolumeConsent(site, 'unused-volume-elsewhere', latest, use.host), to: use.host }
 }
 

@@ -184,7 +184,8 @@ export class Volumes {
       identity,
       hadData: false,
       lostAfterDeploy: lastDeploy,
-      ...(isEmpty && { images: [], credentials: undefined }),
+      credentials: undefined,
+      ...(isEmpty && { images: [] }),
     }))
   }
 
