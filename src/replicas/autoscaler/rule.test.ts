@@ -242,6 +242,23 @@ test('with a saturated database, the count does not double again if new replicas
   }
 })
 
+test.each([5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16])(
+  'an overloaded pool keeps growing if a replica that helps becomes ready after %i s',
+  readyAfterSeconds => {
+    const rule = new ScalingRule()
+    const settings = { min: 1, max: 3, downAfterMs: 600_000, concurrency: 1 }
+    const step = (second: Pick<PoolSecond, 'arrived' | 'good' | 'inFlight' | 'ready'>) =>
+      rule.step({ ...second, failed: 0, cpu: 0 }, settings)
+    // Cheap requests come first, so the measured cost of a request is too low for the traffic below.
+    for (let second = 0; second < 60; second++) step({ arrived: 5, good: 5, inFlight: 0.7, ready: 1 })
+    const wanted = Array.from({ length: 60 }, (_, second) => {
+      const ready = second < readyAfterSeconds ? 1 : 2
+      return step({ arrived: 10, good: 5 * ready, inFlight: 30, ready }).wanted
+    })
+    expect(wanted.at(-1)).toBe(3)
+  },
+)
+
 test('the recommendation says so if adding replicas did not help', () => {
   const site = Object.assign(settled('workers'), { database: { slowness: 1, responsesMax: 60 } })
   site.run(120)

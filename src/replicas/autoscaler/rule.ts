@@ -248,8 +248,11 @@ export class ScalingRule {
     const last = this.#trial
     const hasGrown = last !== undefined && mean.ready >= TRIAL.gainMin * last.ready
     const hasHelped = hasGrown && mean.good > mean.arrived / 2 && mean.good >= TRIAL.gainMin * last.good
-    const trial =
-      last === undefined || hasHelped ? { ready, good: 1, seconds: 0, secondsInVain: 0 } : last
+    // Start over if a replica is added while the baseline is being measured. Its responses would
+    // otherwise count toward the baseline, and it would seem not to have helped.
+    const isBaselineSpoiled = last !== undefined && last.seconds < RATE_SECONDS && ready > last.ready
+    const startsOver = last === undefined || hasHelped || isBaselineSpoiled
+    const trial = startsOver ? { ready, good: 1, seconds: 0, secondsInVain: 0 } : last
     if (++trial.seconds <= RATE_SECONDS) trial.good = Math.max(1, mean.good)
     if (trial === last && mean.ready >= TRIAL.growthMax * trial.ready) trial.secondsInVain++
     this.#trial = trial
