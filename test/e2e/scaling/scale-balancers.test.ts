@@ -19,7 +19,11 @@ test("a load balancer without traffic counts the other's traffic toward the desi
     balancer: { stats: false, frontends },
   })
   await Promise.all([first, second].map(balancer => untilWanted(balancer, 1)))
-  await using load = loadOn(tier, { url: `${tier.site}work`, ratePerSecond: 10, timeoutMs: 60_000 })
+  // Use one evenly paced stream, so that at least two requests are always open. The default mix comes
+  // in bursts that repeat every second, and the load balancer's sample, which is also taken once a
+  // second, could always fall between two bursts.
+  const rates = { 'keep-alive': 11 }
+  await using load = loadOn(tier, { url: `${tier.site}work`, rates, timeoutMs: 60_000 })
   await Promise.all([first, second].map(balancer => untilWanted(balancer, 3)))
   expect(await load.stop()).toMatchObject({ lost: 0 })
   await tier.signal('lb-2', 'TERM')
