@@ -7,7 +7,7 @@
 set -eu
 cd "$(dirname "$0")/.."
 
-version=8.15.3
+version=9.2.0
 cache=$PWD/node_modules/.cache/elasticsearch
 
 [ "$(cat "$cache/version" 2>/dev/null)" != "$version" ] || exit 0

@@ -2,9 +2,10 @@
  * A real Elasticsearch with one node, and with security switched on. It is Elastic's build for integration tests,
  * which lacks the module that API keys need, so its users are in the file realm.
  */
-import { cpSync, existsSync, mkdirSync, realpathSync, writeFileSync } from 'node:fs'
+import { cpSync, existsSync, mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import { programPath, ROOT } from './programs.ts'
+import { condaPath } from './conda.ts'
+import { ROOT } from './programs.ts'
 import { SearchServer } from './search-server.ts'
 import type { Tier } from './tier.ts'
 
@@ -28,7 +29,7 @@ export class Elasticsearch extends SearchServer {
 
   protected override env(javaOptions: string): Record<string, string> {
     return {
-      ES_JAVA_HOME: join(realpathSync(programPath('java')), '../..'),
+      ES_JAVA_HOME: condaPath('lib/jvm'),
       ES_JAVA_OPTS: javaOptions,
       ES_TMPDIR: join(this.home, 'tmp'),
     }
