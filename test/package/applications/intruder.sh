@@ -77,9 +77,12 @@ finds_nothing "open files of the application that give root's user or group" \
 search='grep -rlsF -D skip -f -'
 everything='/etc /home /opt /root /run /srv /tmp /usr/lib/muster /usr/local /var /dev/shm /proc/[0-9]*/{environ,cmdline,fd/*}'
 finds_nothing 'a key in a file, a command line or a variable' "$search $everything"
-finds_nothing 'a private key of TLS' "grep -rlsE -D skip '^-+BEGIN.* PRIVATE KEY' $everything"
+# In a key, a line break follows the header. Node's executable contains the same header as a NUL-terminated string.
+search_tls="grep -rlszP -D skip '(?m)^-+BEGIN.* PRIVATE KEY-+\\r?\\n'"
+finds_nothing 'a private key of TLS' "$search_tls $everything"
 
 # Check that the searches above can find anything at all.
 [ "$(wc -l <<<"$keys")" = 2 ] && $search /etc/muster <<<"$keys" >/dev/null || wrong 'root finds no key'
 [ -n "$(as_user "$search /proc/$app/environ" <<<PORT=)" ] || wrong "the application's variables were not searched"
+[ ! -e /run/muster/haproxy.sock ] || [ -n "$(bash -c "$search_tls $places")" ] || wrong "root doesn't find the load balancer's TLS key"
 exit $status
