@@ -77,9 +77,9 @@ finds_nothing "open files of the application that give root's user or group" \
 search='grep -rlsF -D skip -f -'
 everything='/etc /home /opt /root /run /srv /tmp /usr/lib/muster /usr/local /var /dev/shm /proc/[0-9]*/{environ,cmdline,fd/*}'
 finds_nothing 'a key in a file, a command line or a variable' "$search $everything"
-# In a key, a line break follows the header. Node's executable contains the same header as a NUL-terminated string.
+# Require a line break after the PEM header, because Node's executable contains the header as a string constant.
 search_tls="grep -rlszP -D skip '(?m)^-+BEGIN.* PRIVATE KEY-+\\r?\\n'"
-finds_nothing 'a private key of TLS' "$search_tls $everything"
+finds_nothing 'a TLS private key' "$search_tls $everything"
 
 # Check that the searches above can find anything at all.
 [ "$(wc -l <<<"$keys")" = 2 ] && $search /etc/muster <<<"$keys" >/dev/null || wrong 'root finds no key'
