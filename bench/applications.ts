@@ -31,8 +31,12 @@ const GROWTH_ROUNDS = 4
 const DEPLOYS_AT_ONCE = 5
 
 const CRASH = 'crash until out of rotation; ms'
-/** The rows that `--check` guards. */
-const GUARDED = [CRASH, "the balancer's agent when idle; % of a core"]
+/** Maps the title of each row that `--check` guards to the name of its ratio. */
+const GUARDED = new Map([
+  [CRASH, 'crash until out of rotation'],
+  ["the balancer's agent when idle; % of a core", "the balancer's agent when idle"],
+  ["the balancer's agent; MiB", "memory of the balancer's agent"],
+])
 
 /** Maps the title of a row to its values. */
 type Figures = Map<string, number[]>
@@ -54,9 +58,9 @@ export async function applicationsTable(bench: Bench): Promise<void> {
     first ??= figures
     console.log(head(`${size} applications on two hosts`, 'with one'))
     for (const [title, values] of figures) console.log(row(title, values, first.get(title) ?? [], 1))
-    for (const title of size === 1 ? [] : GUARDED)
+    for (const [title, name] of size === 1 ? [] : GUARDED)
       bench.ratio(
-        `${title.split(';')[0]}: ${size} applications / one`,
+        `${name}: ${size} applications / one`,
         median(figures.get(title) ?? []) / median(first.get(title) ?? []),
       )
   }
