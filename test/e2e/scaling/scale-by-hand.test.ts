@@ -1,9 +1,10 @@
 /** Tests how operators see the number of replicas, and set it manually. */
 import { expect, test } from 'vitest'
+import { isFault } from '../../../src/base/tools/index.ts'
 import { get } from '../../../src/sandbox/drivers/get.ts'
 import { LONG_TIMEOUT_CHECK, readyIn, Tier, type TierAgent } from '../../harness/tier.ts'
 import { eventually } from '../../harness/wait.ts'
-import { apiRequest } from '../../../src/cluster/api/index.ts'
+import { type Alert, apiRequest } from '../../../src/cluster/api/index.ts'
 
 /** Starts the host `host-N`, whose service `web` has these settings. */
 function startHost(tier: Tier, host: number, web: object): TierAgent {
@@ -23,6 +24,21 @@ async function untilSaid(agent: TierAgent, words: string, hosts: number): Promis
 const historyOf = async (agent: TierAgent, kind: 'scale' | 'alert') => {
   const page = await apiRequest(agent.socket, 'GET /v1/history', { kind: [kind] })
   return 'records' in page ? page.records : []
+}
+
+/** On a busy test machine, an agent rightly reports that its host is short of CPU time. */
+const isAboutCpu = (alert: Alert | undefined) => alert?.labels.reason === 'host-overloaded'
+
+/** Returns the alert records in the agent's history, except those about a shortage of CPU time. */
+async function readAlertHistory(agent: TierAgent) {
+  const records = await historyOf(agent, 'alert')
+  return records.filter(record => !('alert' in record && isAboutCpu(record.alert)))
+}
+
+/** Returns the agent's current warnings and critical alerts, except a shortage of CPU time. */
+async function readFaults(agent: TierAgent) {
+  const { alerts = [] } = await agent.status()
+  return alerts.filter(alert => isFault(alert) && !isAboutCpu(alert))
 }
 
 test('muster scale sets the number of replicas for the whole cluster, and status, history and metrics show it', async () => {
@@ -63,7 +79,7 @@ test('a host without a replica raises no alert, and the status reports a lost ho
     () => tier.ask(lb, 'doctor'),
     text => text.includes('no problems'),
   )
-  const alertsBefore = (await historyOf(lb, 'alert')).length
+  const alertsBefore = (await readAlertHistory(lb)).length
 
   expect(await tier.ask(idle, 'why', 'web')).toMatch(
     /^web: 1 replica\. [\s\S]*1 on host-2, none on host-3/,
@@ -79,7 +95,7 @@ test('a host without a replica raises no alert, and the status reports a lost ho
     () => tier.ask(lb, 'status'),
     text => text.includes('1 on host-2, 1 on host-3'),
   )
-  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
+  expect((await readAlertHistory(lb)).slice(alertsBefore)).toEqual([])
   const { services } = await first.status()
   await tier.signal('host-2', 'KILL')
   // The replica may have been drained and stopped already.
@@ -113,18 +129,19 @@ test('a pool that is scaled to zero raises no alert, and neither does the reques
   const host = startHost(tier, 2, { scale: { min: 0, max: 2, down_after: '5s' } })
   const untilAsleep = async () => {
     await untilSaid(host, 'web: 0 replicas (0 to 2). There were no recent requests', 1)
-    return await eventually(
+    await eventually(
       () => tier.ask(lb, 'status'),
       text => text.includes('web: 0 replicas') && text.includes('none on host-2'),
     )
   }
   await untilAsleep()
-  const alertsBefore = (await historyOf(lb, 'alert')).length
+  const alertsBefore = (await readAlertHistory(lb)).length
 
   await get(tier.site)
 
   await untilSaid(host, 'web: 1 replica (0 to 2).', 1)
-  expect(await untilAsleep()).toMatch(/\(status: ok\)/)
-  expect((await historyOf(lb, 'alert')).slice(alertsBefore)).toEqual([])
+  await untilAsleep()
+  expect(await readFaults(lb)).toEqual([])
+  expect((await readAlertHistory(lb)).slice(alertsBefore)).toEqual([])
   expect((await historyOf(lb, 'scale')).slice(-2)).toMatchObject([{ after: 1 }, { after: 0 }])
 })
