@@ -27,7 +27,9 @@ test("a request to a pool with no replicas succeeds while the load balancer's ag
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  const { balancer } = await startSleeping(tier, LONG_TIMEOUTS)
+  // Between two agents, each of HAProxy's retries makes a request wait for 250 ms. The default number
+  // lasts about 8 s, and an agent can take longer than that to start on a busy test machine.
+  const { balancer } = await startSleeping(tier, LONG_TIMEOUTS, { extraLines: ['retries 200'] })
   await tier.signal('lb', 'USR2')
   await balancer.process.exited
   const responses = ['GET', 'POST'].map(method => fetch(tier.site, { method }))
@@ -61,7 +63,7 @@ test('an open WebSocket keeps the last replica running, even across a reload', {
     ...LONG_TIMEOUTS,
     scale: { min: 0, max: 1, concurrency: 1, down_after: '3s', command: 'true' },
   }
-  const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS, { other })
+  const { balancer, host } = await startSleeping(tier, LONG_TIMEOUTS, { otherPools: { other } })
   const socket = new WebSocket(tier.site.replace('http', 'ws'))
   await once(socket, 'open')
   /**
@@ -110,7 +112,7 @@ async function wakeSlowly(tier: Tier) {
   const gate = join(tier.directory, 'gate')
   const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`
   const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
-  const { balancer } = await startSleeping(tier, web, {}, command)
+  const { balancer } = await startSleeping(tier, web, { command })
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
   const responses = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
   expect(await Promise.race([responses, sleep(7_000, 'waiting')])).toBe('waiting')
@@ -118,17 +120,21 @@ async function wakeSlowly(tier: Tier) {
   return { responses, gate }
 }
 
-async function startSleeping(
-  tier: Tier,
-  web: object,
-  otherPools: object = {},
-  command: string | string[] = [process.execPath, tier.webapp],
-) {
+interface SiteOptions {
+  readonly otherPools?: object
+  readonly command?: string | string[]
+  /** Extra lines for the HAProxy backends of the pool `web`. */
+  readonly extraLines?: readonly string[]
+}
+
+async function startSleeping(tier: Tier, web: object, options: SiteOptions = {}) {
+  const { otherPools = {}, command = [process.execPath, tier.webapp], extraLines = [] } = options
+  const extra = { pools: { web: extraLines } }
   const routes = Object.keys(otherPools).map(pool => ({ path: `/${pool}`, pool }))
   const frontends = { http: { bind: new URL(tier.site).host, pool: 'web', routes } }
   const balancer = tier.balancer(
     {},
-    { balancer: { stats: false, frontends, pools: { web, ...otherPools } } },
+    { balancer: { stats: false, frontends, pools: { web, ...otherPools }, extra } },
   )
   const env = {
     HOST: tier.ip(2),
