@@ -26,16 +26,16 @@ const historyOf = async (agent: TierAgent, kind: 'scale' | 'alert') => {
   return 'records' in page ? page.records : []
 }
 
-/** On a busy test machine, an agent rightly reports that its host is short of CPU time. */
+/** These tests ignore the `host-overloaded` alert, because a busy test machine can trigger it. */
 const isAboutCpu = (alert: Alert | undefined) => alert?.labels.reason === 'host-overloaded'
 
-/** Returns the alert records in the agent's history, except those about a shortage of CPU time. */
+/** Returns the alert records in the agent's history, except for `host-overloaded`. */
 async function readAlertHistory(agent: TierAgent) {
   const records = await historyOf(agent, 'alert')
   return records.filter(record => !('alert' in record && isAboutCpu(record.alert)))
 }
 
-/** Returns the agent's current warnings and critical alerts, except a shortage of CPU time. */
+/** Returns the agent's current warnings and critical alerts, except for `host-overloaded`. */
 async function readFaults(agent: TierAgent) {
   const { alerts = [] } = await agent.status()
   return alerts.filter(alert => isFault(alert) && !isAboutCpu(alert))

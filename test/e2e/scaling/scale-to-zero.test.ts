@@ -27,8 +27,8 @@ test("a request to a pool with no replicas succeeds while the load balancer's ag
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  // Between two agents, each of HAProxy's retries makes a request wait for 250 ms. The default number
-  // lasts about 8 s, and an agent can take longer than that to start on a busy test machine.
+  // During a handover, HAProxy retries a request every 250 ms, for about 8 s by default. Allow more
+  // retries, because the next agent can take longer than 8 s to start on a busy test machine.
   const { balancer } = await startSleeping(tier, LONG_TIMEOUTS, { extraLines: ['retries 200'] })
   await tier.signal('lb', 'USR2')
   await balancer.process.exited
