@@ -99,25 +99,41 @@ test('the first requests wait for their replica to start, even for longer than h
   tags: 'slow',
 }, async () => {
   await using tier = await Tier.open()
-  const { responses, gate } = await wakeSlowly(tier)
+  const { responses, gate } = await wakeSlowly(tier, '6s')
+  writeFileSync(gate, 'true')
+  expect(await responses).toEqual([200, 200, 200])
+})
+
+test("requests that wait for the first replica survive an 8 s stall of the load balancer's agent", {
+  tags: 'slow',
+}, async () => {
+  await using tier = await Tier.open()
+  const { responses, gate, sentAtMs } = await wakeSlowly(tier, '24s')
+  // Stall the agent across the moment at which the requests would reach `timeouts.server`.
+  await sleep(Math.max(0, sentAtMs + 18_000 - performance.now()))
+  await tier.signal('lb', 'STOP')
+  await sleep(8_000)
+  await tier.signal('lb', 'CONT')
   writeFileSync(gate, 'true')
   expect(await responses).toEqual([200, 200, 200])
 })
 
 /**
- * Sends a GET, a POST and an upload, and resolves once they have waited longer than both `hold.time`
- * and `timeouts.server`. The replica doesn't start until a script is written to the file `gate`.
+ * Sends a GET, a POST and an upload, and resolves once they have waited for 7 s, which is longer than
+ * `hold.time`. The replica doesn't start until a script is written to the file `gate`.
+ * @param server The pool's `timeouts.server`.
  */
-async function wakeSlowly(tier: Tier) {
+async function wakeSlowly(tier: Tier, server: string) {
   const gate = join(tier.directory, 'gate')
   const command = `until [ -s ${gate} ]; do sleep 0.1; done; . ${gate}; exec ${process.execPath} ${tier.webapp}`
-  const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '4s' }, timeouts: { server: '6s' } }
+  const web = { check: LONG_TIMEOUT_CHECK, hold: { time: '4s' }, timeouts: { server } }
   const { balancer } = await startSleeping(tier, web, { command })
   const requests = [{}, { method: 'POST', body: 'x' }, { method: 'POST', body: 'x'.repeat(20_000) }]
+  const sentAtMs = performance.now()
   const responses = Promise.all(requests.map(async request => (await fetch(tier.site, request)).status))
   expect(await Promise.race([responses, sleep(7_000, 'waiting')])).toBe('waiting')
   expect(await tier.ask(balancer, 'status').catch(String)).not.toContain('requests wait for up to')
-  return { responses, gate }
+  return { responses, gate, sentAtMs }
 }
 
 interface SiteOptions {

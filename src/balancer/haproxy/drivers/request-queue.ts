@@ -39,8 +39,7 @@ export interface QueuedPool {
   readonly owner: WorkerUser | undefined
   readonly waitMsMax: number
   /**
-   * How long the queue may take to respond to a request. This is slightly less than HAProxy's
-   * `timeout server`.
+   * How long the queue may take to respond to a request. This is less than HAProxy's `timeout server`.
    */
   readonly responseMsMax: number
   readonly requestsMax: number
@@ -52,10 +51,11 @@ export interface QueuedPool {
 }
 
 /**
- * The queue responds to a request this long before HAProxy's `timeout server` would expire. The margin
- * is needed because a busy agent can be late, typically while a server is starting on the same host.
+ * The queue responds to a request halfway through HAProxy's `timeout server`, and at least this long
+ * before that timeout, unless `hold.time` is longer. The margin is needed because a busy agent can be
+ * several seconds late, typically while a server is starting on the same host.
  */
-const BUSY_AGENT_MARGIN_MS = 2_000
+const BUSY_AGENT_MARGIN_MS_MIN = 2_000
 
 /** Returns the queue settings of each pool whose requests may wait while it has no server. */
 export function listQueuedPools(config: BalancerConfig): QueuedPool[] {
@@ -65,7 +65,8 @@ export function listQueuedPools(config: BalancerConfig): QueuedPool[] {
     const forwardLimits = speaksPlainHttp(pool)
       ? { connectMs: timeouts.connect, responseMs: timeouts.server }
       : undefined
-    const responseMsMax = Math.max(hold.time, timeouts.server - BUSY_AGENT_MARGIN_MS)
+    const marginMs = Math.max(BUSY_AGENT_MARGIN_MS_MIN, timeouts.server / 2)
+    const responseMsMax = Math.max(hold.time, timeouts.server - marginMs)
     const limits = { waitMsMax: hold.time, responseMsMax, requestsMax: hold.requests, forwardLimits }
     const paths = { path: queuePath(config, name), tarpitPath: socketPaths(config).tarpit }
     return [
@@ -188,8 +189,8 @@ interface HeldRequest {
  * if too many requests are waiting, or if it is too large for HAProxy to retry.
  *
  * While a pool's first server is starting, a request can wait longer than `timeouts.server`. It gets a
- * 425 just before that timeout, and HAProxy sends it here again. HAProxy's `retries` setting limits the
- * total wait, to 15 minutes by default.
+ * 425 before that timeout, and HAProxy sends it here again. HAProxy's `retries` setting limits the total
+ * wait, to about 8 minutes by default.
  *
  * An old worker from before a reload doesn't know about new servers, so after a 425 it would just send
  * the request back to the queue. The queue therefore forwards such a request itself, to one of the new

@@ -100,11 +100,14 @@ export function poolMarkVariable(mark: PoolMark, pool: string): string {
 }
 
 /**
- * Returns the command that sets a `PoolMark`. The mark expires after 5 s, so it does not outlive a
- * killed agent.
+ * Marks expire, so that they don't outlive a killed agent. `starting` lasts longer, because waiting
+ * uploads would get a 503 if it expired while the agent is stalled or being replaced.
  */
+const POOL_MARK_SECONDS: Record<PoolMark, number> = { starting: 15, lifo: 5 }
+
+/** Returns the command that sets a `PoolMark`, or renews it. */
 export function poolMarkCommand(mark: PoolMark, pool: string): string {
-  return `set var ${poolMarkVariable(mark, pool)} date(5)`
+  return `set var ${poolMarkVariable(mark, pool)} date(${POOL_MARK_SECONDS[mark]})`
 }
 
 /**
