@@ -13,6 +13,17 @@ export async function setUpLaptop(): Promise<void> {
   writeFileSync(`${HOME}/bin/ssh`, `#!/bin/sh\nexec /usr/bin/ssh ${options} "$@"\n`, { mode: 0o755 })
 }
 
+/**
+ * Replaces the operator's copy of Muster with the build in a directory. An archive of Node in that
+ * directory goes into the operator's cache, from which a deploy installs it on the hosts.
+ */
+export async function installMuster(directory: string): Promise<void> {
+  const files = 'bin dist packaging examples package.json'
+  await sh(`cd ${HOME}/muster; rm -r ${files}
+    cd ${directory}; cp -r ${files} ${HOME}/muster
+    find . -maxdepth 1 -name 'node-linux-*.tgz' -exec cp -t ${HOME}/muster {} +`)
+}
+
 export function folderOf(application: string): string {
   return `${HOME}/${application}`
 }

@@ -65,14 +65,14 @@ export const otherThan = (host: Host) => (host === HOSTS[0] ? HOSTS[1] : HOSTS[0
 
 /**
  * Installs Python and Docker, and creates the images locally because no registry is reachable. All the
- * images share one layer.
+ * images share one layer. The image `postgres:17` only works if `CONDA_PARTS` is set.
  */
 export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   const tar = `${FILES}/image.tar`
   const image =
     existsSync(tar) ||
     sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server python3-psycopg2 >${tar}
-      tar -rf ${tar} -C / --exclude weed --exclude include --exclude '*.a' .${CONDA}`)
+      [ -z '${CONDA}' ] || tar -rf ${tar} -C / --exclude weed --exclude include --exclude '*.a' .${CONDA}`)
   const setUp = async (host: Host) => {
     await forgetHostKey(host.ip).catch(() => undefined)
     await host.setUp()
@@ -106,7 +106,11 @@ export function pointDnsTo(host: Host): void {
 export class Application {
   /** The load balancer that the clients use. */
   static entrance: Host = HOSTS[1]
+  /** How long the clients wait for a response. */
+  static timeoutMs = 5_000
   readonly name: keyof typeof APPLICATIONS
+  /** Describes each write that wasn't confirmed. */
+  readonly failedWrites: string[] = []
   #confirmed: { store: string; number: number; atMs: number }[] = []
 
   constructor(name: keyof typeof APPLICATIONS) {
@@ -135,9 +139,14 @@ export class Application {
   }
 
   /** Changes the settings of the `web` service. */
-  async editWeb(service: object): Promise<void> {
+  editWeb(service: object): Promise<void> {
+    return this.editService('web', service)
+  }
+
+  /** Changes the settings of a service, or adds the service. */
+  async editService(name: string, service: object): Promise<void> {
     const file = JSON.parse(readFileSync(this.#file, 'utf8'))
-    Object.assign(file.services.web, service)
+    file.services[name] = { ...file.services[name], ...service }
     writeFileSync(this.#file, JSON.stringify(file))
     await commit(this.name, String(Date.now()))
   }
@@ -176,6 +185,15 @@ export class Application {
     return { ...volume, host: HOSTS.find(({ ip }) => ip === volume.host) }
   }
 
+  get stores(): readonly string[] {
+    return APPLICATIONS[this.name].stores
+  }
+
+  /** Returns the rows that a store has now. */
+  readRows(store: string): Promise<number[]> {
+    return eventually(() => this.#ask('GET', store).then(JSON.parse), Array.isArray)
+  }
+
   numbers(store: string): number[] {
     return this.#confirmed.flatMap(row => (row.store === store ? row.number : []))
   }
@@ -195,9 +213,7 @@ export class Application {
       const count = this.numbers(store).length
       await until(() => this.numbers(store).length > count, `${store} takes NO rows`)
       const confirmed = this.numbers(store)
-      const rows = new Set<number>(
-        await eventually(() => this.#ask('GET', store).then(JSON.parse), Array.isArray),
-      )
+      const rows = new Set(await this.readRows(store))
       assert.deepEqual(
         confirmed.filter(number => !rows.has(number)),
         [],
@@ -215,8 +231,10 @@ export class Application {
 
   async #write(store: string): Promise<void> {
     for (let number = Date.now() % 1e9; ; number++) {
-      if (await this.#ask('POST', `${store}/${number}`).catch(() => false))
-        this.#confirmed.push({ store, number, atMs: Date.now() })
+      await this.#ask('POST', `${store}/${number}`).then(
+        () => this.#confirmed.push({ store, number, atMs: Date.now() }),
+        failure => this.failedWrites.push(`row ${number} of ${store}: ${String(failure)}`),
+      )
       await pause(100)
     }
   }
@@ -225,7 +243,7 @@ export class Application {
     const options = {
       method,
       headers: { host: `${this.name}.example.org` },
-      signal: AbortSignal.timeout(5_000),
+      signal: AbortSignal.timeout(Application.timeoutMs),
     }
     const sent = request(`http://${Application.entrance.ip}/${path}`, options).on(
       'error',
