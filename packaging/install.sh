@@ -30,9 +30,14 @@ if [ "$version" != - ]; then
   cp -r examples/service-managers/muster.service packaging/systemd/* root/usr/lib/systemd/system
   cat packaging/copyright dist/licenses.txt >root/usr/share/doc/muster/copyright
   [ ! -e package/LICENSE ] || cat package/LICENSE >>root/usr/share/doc/muster/copyright
-  cp packaging/postinst packaging/prerm packaging/postrm root/DEBIAN
+  cp packaging/preinst packaging/postinst packaging/prerm packaging/postrm root/DEBIAN
   chmod -R u=rwX,go=rX root
   chmod 755 root/DEBIAN/* $lib/bin/muster $lib/node
+  # Statuses from 126 mean that Node can't run from this directory, or lacks a library. postinst repeats this check.
+  if [ -e /etc/muster/muster.yaml ] && { $lib/node -- $lib/bin/muster migrate check >/dev/null; status=$?; [ $status != 0 ] && [ $status -lt 126 ]; }; then
+    echo "muster: Muster $version cannot use this host's configuration or state. Nothing was replaced." >&2
+    exit 1
+  fi
   # The timestamp makes apt treat this package as newer than other builds of the same version.
   sed -e "s/VERSION/$version+$(date +%s)/; s/ARCHITECTURE/$(dpkg --print-architecture)/; s/SIZE/$(du -sk root/usr | cut -f 1)/" \
     -e '/^Recommends/d' packaging/control >root/DEBIAN/control
@@ -55,10 +60,23 @@ path=$wrappers:/usr/sbin:/usr/bin:/sbin:/bin
 # the installation fails. NEEDRESTART_SUSPEND stops needrestart from restarting the agent.
 export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
 apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Path=$path -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
+
+# If the package's postinst has gone back to the previous version, waits until dpkg has recorded that, and exits.
+exit_if_gone_back() {
+  [ -e /run/muster-upgrade-failed ] || return 0
+  for _ in $(seq 600); do systemctl is-active --quiet muster-previous.service || break; sleep 1; done
+  cat /run/muster-upgrade-failed >&2
+  exit 1
+}
+
+rm -f /run/muster-upgrade-failed
 apt_get install "$@" || {
+  exit_if_gone_back
   PATH=$path dpkg --force-confold --configure -a </dev/null 9>&- || : # apt requires this after a power loss
   apt_get install --fix-broken --no-remove || : # needed if a package was unpacked before its dependency
+  exit_if_gone_back
   apt_get install "$@" && exit
+  exit_if_gone_back
   for _ in 1 2 3 4 5 6; do ! apt_get update || break; sleep 5; done
-  apt_get install "$@"
+  apt_get install "$@" || { exit_if_gone_back && exit 1; }
 }

@@ -124,7 +124,7 @@ write(
 )
 cpSync('packaging/systemd', join(root, 'usr/lib/systemd/system'), { recursive: true })
 
-for (const name of ['postinst', 'prerm', 'postrm'])
+for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
   write(join(root, 'DEBIAN', name), readFileSync(join('packaging', name)), 0o755)
 
 console.log(tarball)

@@ -53,6 +53,7 @@ export {
   recreateApplication,
   restrictOriginToHost,
   createReleaseOrigin,
+  hashService,
   saltedHash,
 } from './release/origin.ts'
 export {

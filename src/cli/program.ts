@@ -293,8 +293,13 @@ async function buildProgram(isNeeded: (name: string) => boolean): Promise<Comman
       if (isNeeded(command.name())) defineCommand(command, (await load()).command)
     }
   }
-  // `muster receive` is only called by `muster deploy`, so it is left out of the help and of shell
-  // completion.
+  // `muster receive` is only called by `muster deploy`, and `muster migrate` by the Debian package, so
+  // they are left out of the help and of shell completion.
+  if (isNeeded('migrate') && !isNeeded('status'))
+    defineCommand(
+      muster.command('migrate <step> [version]'),
+      (await import('./commands/migrate.ts')).command,
+    )
   if (isNeeded('receive') && !isNeeded('status'))
     defineCommand(
       muster.command('receive <application>'),

@@ -119,7 +119,7 @@ function parseKey(text: unknown): Uint8Array | undefined {
   return [16, 24, 32].includes(key.length) ? new Uint8Array(key) : undefined
 }
 
-const TagsSchema = z.record(z.string(), z.string())
+export const TagsSchema = z.record(z.string(), z.string())
 
 /**
  * Reads the tags that were set at run time from the tags file. Returns no tags if the file is missing,

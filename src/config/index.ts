@@ -14,6 +14,7 @@ export {
   type AgentConfig,
   type ConfigInput,
   loadConfig,
+  locateDirectories,
   reloadWithReleaseSets,
 } from './load.ts'
 export { assertNoProblems, ConfigError, type ConfigProblem } from './problems.ts'
@@ -28,6 +29,7 @@ export { SETTINGS } from './settings.ts'
 export { flattenSettings, listSettingChanges } from './changes.ts'
 export { systemHostAccess } from './drivers/host-access.ts'
 export { findTrustProblem } from './root-paths.ts'
+export { loadEachApplication, loadStartupConfig } from './startup.ts'
 export { mergeSources, parseYamlSource } from './source.ts'
 export { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
 export { substituteVariables, type Variables } from './variables.ts'

@@ -1,7 +1,7 @@
 import { join } from 'node:path'
 import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
-import { type AgentConfig, type ConfigInput, loadConfig } from './load.ts'
+import { type AgentConfig, type ConfigInput, loadConfig, locateDirectories } from './load.ts'
 
 const FILE = 'last-good-files.json'
 
@@ -21,16 +21,16 @@ export async function saveLastGoodConfig({ state_dir, texts }: AgentConfig, log:
  * Loads the last good configuration from the copies that `saveLastGoodConfig` saved. This is the fallback
  * when the real files contain an error, so that a mistake in `muster.yaml` doesn't take the host out of
  * service at its next boot.
+ * @param load Loads the configuration from the copies.
  * @returns Undefined if there are no copies, or if this version of Muster can't use them.
  */
 export function loadLastGoodConfig(
   input: ConfigInput,
   host: HostAccess = systemHostAccess,
+  load: typeof loadConfig = loadConfig,
 ): AgentConfig | undefined {
   try {
-    // Read only the `state_dir:` line, because the rest of the file may be invalid.
-    const readStateDirLine = (path: string) => /^state_dir:.*/m.exec(host.readText(path))?.[0] ?? '{}'
-    const { state_dir } = loadConfig({ ...input, textOf: readStateDirLine }, host)
+    const { state_dir = '' } = locateDirectories(input, host) ?? {}
     const copies = JSON.parse(host.readText(join(state_dir, FILE))) as Record<string, string>
     // If an `env_file` can't be read, use its saved copy. Otherwise an application could prevent the
     // agent from starting by making that file unreadable.
@@ -44,7 +44,7 @@ export function loadLastGoodConfig(
     }
     // A file without a copy was added later, so treat it as empty.
     const textOf = (path: string) => copies[path] ?? '{}'
-    return loadConfig({ ...input, textOf }, { ...host, readEnvFile })
+    return load({ ...input, textOf }, { ...host, readEnvFile })
   } catch {
     return undefined
   }

@@ -1,5 +1,7 @@
 import { isIPv6 } from 'node:net'
+import * as z from 'zod'
 import { messageOf, findClosestMatch } from '../base/tools/index.ts'
+import { getApplicationPrefix } from '../cluster/tags/tags.ts'
 import { checkAgainstSchema } from './check.ts'
 import {
   COMMAND_SERVICE,
@@ -24,7 +26,7 @@ import {
 } from './settings.ts'
 import { readServicesDirSource } from './services-dir.ts'
 import { mergeSources, describeReplacedLists, parseSerfSource, parseYamlSource } from './source.ts'
-import { EMPTY_SOURCE, type SettingsSource } from './text-file.ts'
+import { EMPTY_SOURCE, parseYamlOrJson, type SettingsSource } from './text-file.ts'
 import type { Variables } from './variables.ts'
 
 /** The file that is read if it exists and no other file is given. */
@@ -89,37 +91,13 @@ export interface AgentConfig extends CompleteSettings {
  * @throws ConfigError that lists all the problems.
  */
 export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAccess): AgentConfig {
-  const { textOf = (path: string) => host.readText(path) } = input
-  const texts: Record<string, string> = {}
-  const problems: ConfigProblem[] = []
-  const files = listConfigFiles(input, host, problems)
-  const workingDirectory = host.workingDirectory()
   const { command = [] } = input
-  const env = withDockerSecrets(input.env ?? {}, host, problems)
-  const isLikeSerf = files.length === 0 && command.length === 0
-  const defaults = {
-    ...buildCommandServiceDefaults(command, env),
-    ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
-    // An agent that is started without a configuration file or a command acts as a replacement for
-    // HashiCorp's Serf. Serf has no port for API requests from other agents, so that port is off by
-    // default.
-    ...(isLikeSerf && { api: { peer_port: false } }),
-  }
-  const fileSources = files.map(path => {
-    const read = () => (texts[path] = textOf(path))
-    return readFileSource(path, read, host, problems)
-  })
-  const operatorSources = [
-    withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
-    ...fileSources,
-    withAbsolutePaths(buildEnvironmentSource(env), workingDirectory),
-    buildCommandSource(command, env),
-    withAbsolutePaths(buildFlagSource(input.flags ?? {}), workingDirectory),
-  ].map(source => withIpAddresses(source, host))
+  const { operatorSources, fileSources, files, texts, problems } = readOperatorSources(input, host)
   const operatorSettings = mergeSources(operatorSources).value
   const directories = readServicesDirSource(operatorSettings, host)
   const {
     releaseSets,
+    leftOut,
     applications,
     secrets,
     sources: releases,
@@ -128,9 +106,15 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
   // Validate each source on its own, because an invalid value is an error even if a later source
   // overrides it.
   problems.push(...sources.flatMap(validateSource))
-  const merged = withoutServices(mergeSources(sources), directories.down)
+  const all = mergeSources(sources)
+  // The operator can override the settings of an application's service. Ignore such settings while the
+  // application doesn't run, because they would be a service without a command.
+  const overrides = listServicesWithoutCommand(all).filter(name =>
+    leftOut.includes(getApplicationPrefix(name)),
+  )
+  const merged = withoutServices(all, [...directories.down, ...overrides])
   problems.push(
-    ...findServicesWithoutCommand(merged),
+    ...listServicesWithoutCommand(merged).map(name => describeMissingCommand(name, merged)),
     ...operatorSources.flatMap(findPreDeploySettings),
   )
   assertNoProblems(problems)
@@ -175,6 +159,54 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
 }
 
 /**
+ * Returns the state and run directories and Docker's settings, without reading anything in those
+ * directories. Works even if the rest of the configuration is invalid.
+ * @returns undefined if the setting of a directory is invalid itself
+ */
+export function locateDirectories(input: ConfigInput, host: HostAccess = systemHostAccess) {
+  const textOf = (path: string) => {
+    const text = host.readText(path)
+    if (parseYamlOrJson(path, text).problems.length === 0) return text
+    return text.match(/^(state|run)_dir:.*/gm)?.join('\n') ?? '{}'
+  }
+  const { value } = mergeSources(readOperatorSources({ ...input, textOf }, host).operatorSources)
+  const { state_dir, run_dir, docker } = FileSchema.shape
+  return z.object({ state_dir, run_dir, docker: docker.optional().catch(undefined) }).safeParse(value)
+    .data
+}
+
+/** Reads the defaults, files, environment variables and flags, in the order in which they override. */
+function readOperatorSources(input: ConfigInput, host: HostAccess) {
+  const { textOf = (path: string) => host.readText(path), command = [] } = input
+  const texts: Record<string, string> = {}
+  const problems: ConfigProblem[] = []
+  const files = listConfigFiles(input, host, problems)
+  const workingDirectory = host.workingDirectory()
+  const env = withDockerSecrets(input.env ?? {}, host, problems)
+  const isLikeSerf = files.length === 0 && command.length === 0
+  const defaults = {
+    ...buildCommandServiceDefaults(command, env),
+    ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
+    // An agent that is started without a configuration file or a command acts as a replacement for
+    // HashiCorp's Serf. Serf has no port for API requests from other agents, so that port is off by
+    // default.
+    ...(isLikeSerf && { api: { peer_port: false } }),
+  }
+  const fileSources = files.map(path => {
+    const read = () => (texts[path] = textOf(path))
+    return readFileSource(path, read, host, problems)
+  })
+  const operatorSources = [
+    withAbsolutePaths({ ...EMPTY_SOURCE, value: defaults }, workingDirectory),
+    ...fileSources,
+    withAbsolutePaths(buildEnvironmentSource(env), workingDirectory),
+    buildCommandSource(command, env),
+    withAbsolutePaths(buildFlagSource(input.flags ?? {}), workingDirectory),
+  ].map(source => withIpAddresses(source, host))
+  return { operatorSources, fileSources, files, texts, problems }
+}
+
+/**
  * Reloads a configuration with different releases. It reuses the file contents from the current
  * configuration instead of reading the operator's files again, so that a deploy neither fails because
  * of a mistake in them nor applies a half-finished edit.
@@ -208,17 +240,20 @@ function validateSource(source: SettingsSource): readonly ConfigProblem[] {
 }
 
 /**
- * Reports the services that have neither `command` nor `image`. It checks the merged sources, because a
- * service can have its command in one source, and its other settings in another.
+ * Lists the services that have neither `command` nor `image`. Pass the merged sources, because a service
+ * can have its command in one source, and its other settings in another.
  */
-function findServicesWithoutCommand({ value, place }: SettingsSource): ConfigProblem[] {
+function listServicesWithoutCommand({ value }: SettingsSource): string[] {
   const { services } = value as { readonly services?: unknown }
-  return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) => {
-    const path = ['services', name]
-    if (!isRecord(service) || 'command' in service || 'image' in service) return []
-    const message = `${path.join('.')}: "command" is missing. A service needs either a "command" or an "image"`
-    return [{ path: path.join('.'), message, ...place(path) }]
-  })
+  return Object.entries(isRecord(services) ? services : {}).flatMap(([name, service]) =>
+    !isRecord(service) || 'command' in service || 'image' in service ? [] : name,
+  )
+}
+
+function describeMissingCommand(name: string, { place }: SettingsSource): ConfigProblem {
+  const path = ['services', name]
+  const message = `${path.join('.')}: "command" is missing. A service needs either a "command" or an "image"`
+  return { path: path.join('.'), message, ...place(path) }
 }
 
 /**

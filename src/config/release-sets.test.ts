@@ -3,6 +3,7 @@ import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { fakeWorld } from '../../test/support/fake-world.ts'
+import { toStoredRelease } from '../replicas/applications/index.ts'
 import { applicationPaths } from '../replicas/applications/schema.ts'
 import { readApplication, buildHostRelease } from '../application/index.ts'
 import { loadConfig } from './load.ts'
@@ -28,7 +29,10 @@ function load(balancers: Readonly<Record<string, string>>) {
       part => part,
     )
     mkdirSync(applicationPaths(stateDir, name).releases, { recursive: true })
-    writeFileSync(applicationPaths(stateDir, name).release(ID), JSON.stringify(release))
+    writeFileSync(
+      applicationPaths(stateDir, name).release(ID),
+      JSON.stringify(toStoredRelease(release)),
+    )
     return [name, { complete: ID, hasWorkers: true }]
   })
   const own = `{ state_dir: ${stateDir}, balancer: { frontends: { http: { bind: ":80" } }, pools: {} } }`

@@ -12,7 +12,7 @@ import {
   computeReleaseSetSettings,
   splitReleaseOnlySettings,
 } from '../replicas/applications/index.ts'
-import { applicationPaths } from '../replicas/applications/schema.ts'
+import { applicationPaths, type Release } from '../replicas/applications/schema.ts'
 import { findDomainConflicts } from './domain-conflicts.ts'
 import { FileSchema } from './schema.ts'
 import { isRecord } from './settings.ts'
@@ -28,6 +28,8 @@ type ApplicationFields = Pick<
 
 interface LoadedReleaseSets {
   readonly releaseSets: ReleaseSets
+  /** The applications that are deployed on this host, but aren't in `releaseSets`. */
+  readonly leftOut: readonly string[]
   readonly sources: readonly SettingsSource[]
   readonly secrets: readonly string[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
@@ -54,24 +56,22 @@ export function readReleaseSets(
   const secrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   const publicIps = readPublicIps(stateDir)?.ips
+  const deployed = listReadableApplications(stateDir)
   // Sort the applications, because a different order would change HAProxy's configuration file and
   // cause an unnecessary reload.
-  for (const name of (wanted === undefined
-    ? listReadableApplications(stateDir)
-    : Object.keys(wanted)
-  ).sort()) {
+  for (const name of (wanted === undefined ? deployed : Object.keys(wanted)).toSorted()) {
     const where = `the release of ${name}`
     try {
       const releaseSet = wanted?.[name] ?? readSavedReleaseSet(stateDir, runDir, name)
       if (releaseSet === undefined) continue
-      const key = JSON.stringify([stateDir, name, balancer, publicIps])
+      const key = JSON.stringify([balancer, publicIps])
       const cached = releaseSetCache.get(releaseSet)
-      const read =
-        cached?.key === key
-          ? cached
-          : { key, ...readReleaseSet(stateDir, name, releaseSet, balancer, publicIps) }
+      const stored = cached ?? readReleaseSet(stateDir, name, releaseSet)
+      const value =
+        cached?.key === key ? cached.value : adaptToHost(stored.settings, balancer, publicIps)
+      const read = { ...stored, key, value }
       releaseSetCache.set(releaseSet, read)
-      const { value, released } = read
+      const { released } = read
       const place = (path: Path) => (hasPath(value, path) ? { where, details: [] } : undefined)
       const problems = sources
         .flatMap(other => findConflictingPaths(other.value, value, []).map(path => ({ other, path })))
@@ -102,47 +102,49 @@ export function readReleaseSets(
       sources.push({ ...EMPTY_SOURCE, ...(wanted === undefined ? { warnings } : { problems }) })
     }
   }
-  return { releaseSets, sources, secrets, applications }
+  const leftOut = deployed.filter(name => !Object.hasOwn(releaseSets, name))
+  return { releaseSets, leftOut, sources, secrets, applications }
 }
 
 /**
  * Caches the settings of the release sets that are in use. Releases never change, so a deploy only has
- * to read the releases of the application that it deploys.
+ * to read the releases of the application that it deploys, and damage to another application's files
+ * can't make it fail.
  */
 const releaseSetCache = new WeakMap<
   ReleaseSet,
-  ReturnType<typeof readReleaseSet> & { readonly key: string }
+  ReturnType<typeof readReleaseSet> & {
+    readonly key: string
+    readonly value: ReturnType<typeof adaptToHost>
+  }
 >()
 
-/**
- * Reads the settings and secrets of one application's release set.
- * @param balancer The operator's `balancer` section. If it is undefined, this host isn't a load
- *   balancer and the release's `balancer` section is dropped.
- */
-function readReleaseSet(
-  stateDir: string,
-  name: string,
-  releaseSet: ReleaseSet,
-  balancer: unknown,
-  publicIps: readonly string[] | undefined,
-) {
+/** Reads the settings and secrets of one application's release set. */
+function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet) {
   const secrets: string[] = []
   const whole = computeReleaseSetSettings(releaseSet, id => {
     const release = readRelease(stateDir, name, id)
     secrets.push(...(release.origin?.secrets ?? []))
     return release
   })
-  const { settings, released } = splitReleaseOnlySettings(whole)
-  const { balancer: pools, ...others } = settings
+  return { ...splitReleaseOnlySettings(whole), secrets }
+}
+
+/**
+ * Returns the settings of a release set as they apply to this host.
+ * @param balancer The operator's `balancer` section. If it is undefined, this host isn't a load
+ *   balancer and the release's `balancer` section is dropped.
+ */
+function adaptToHost(
+  { balancer: pools, ...others }: Release['settings'],
+  balancer: unknown,
+  publicIps: readonly string[] | undefined,
+) {
   const applicationBalancer =
     balancer !== undefined &&
     pools &&
     withOperatorFrontendsFirst(balancer, withPublicIps(pools, publicIps))
-  return {
-    value: { ...others, ...(applicationBalancer && { balancer: applicationBalancer }) },
-    released,
-    secrets,
-  }
+  return { ...others, ...(applicationBalancer && { balancer: applicationBalancer }) }
 }
 
 /**

@@ -5,7 +5,8 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { apiRequest } from '../../src/cluster/api/index.ts'
 import type { DeployReport } from '../../src/replicas/rollout/responses.ts'
-import { applicationPaths } from '../../src/replicas/applications/schema.ts'
+import { toStoredRelease } from '../../src/replicas/applications/index.ts'
+import { applicationPaths, type Release } from '../../src/replicas/applications/schema.ts'
 import type { TierAgent } from './tier.ts'
 import { eventually } from './wait.ts'
 
@@ -36,7 +37,7 @@ export async function beginDeploy(
     const paths = applicationPaths((await eventually(ask, Boolean)).stateDir, application)
     mkdirSync(paths.releases, { recursive: true })
     const release = { databases: [], settings: { services: servicesOf(host) } }
-    writeFileSync(paths.release(id), JSON.stringify(release))
+    writeFileSync(paths.release(id), JSON.stringify(toStoredRelease(release as Release)))
     await apiRequest(host.socket, 'POST /internal/offer', { application, release: id, number })
   }
   const { socket } = hosts[0] as TierAgent

@@ -13,7 +13,16 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
   host: ['logs', 'volumes', 'supervisor', 'announce', 'firewall'],
   balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'probes', 'routes', 'providers', 'drain'],
-  replicas: ['placement', 'applications', 'scheduler', 'autoscaler', 'rollout', 'cron', 'backups'],
+  replicas: [
+    'placement',
+    'applications',
+    'migrations',
+    'scheduler',
+    'autoscaler',
+    'rollout',
+    'cron',
+    'backups',
+  ],
   operator: ['diagnostics', 'dashboard', 'import', 'ledger'],
 }
 /** The modules that combine the levels into one program. */
@@ -48,6 +57,7 @@ const order: Record<string, readonly string[]> = {
   config: ['drivers', '.'],
   routes: ['.', 'labels'],
   applications: ['.', 'drivers'],
+  migrations: ['.', 'drivers'],
   cron: ['.', 'drivers'],
   backups: ['.', 'drivers'],
   announce: ['drivers', '.'],
@@ -268,7 +278,7 @@ function filesWith(pattern: RegExp, directory = /^/): string[] {
 const OUTSIDE_VOLUMES = /^(?!host\/volumes\/)/
 /** The code that runs as root on a host and knows about applications. */
 const NEAR_APPLICATIONS =
-  /^(host\/(volumes|supervisor)|replicas\/(applications|backups|cron)|deploy\/host)\//
+  /^(host\/(volumes|supervisor)|replicas\/(applications|migrations|backups|cron)|deploy\/host)\//
 
 // See docs/decisions/0073 before you add a file to one of these lists.
 test("only host/volumes knows the path of an application's files", () => {

@@ -24,7 +24,7 @@ test('the example configuration of the package is valid', () => {
 
 test("the package's maintainer scripts have valid shell syntax", () => {
   const scripts = readdirSync(PACKAGING).filter(name => /^p(re|ost)/.test(name))
-  expect(scripts).toEqual(['postinst', 'postrm', 'prerm'])
+  expect(scripts).toEqual(['postinst', 'postrm', 'preinst', 'prerm'])
   for (const name of scripts) execFileSync('sh', ['-n', resolve(PACKAGING, name)])
 })
 

@@ -20,6 +20,7 @@ import {
 import { collectEarlyEvents, type EventHandlers, startHandlers } from '../../gossip/handlers/index.ts'
 import type { SerfEvent, SerfMember } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
+import { OlderAgents } from '../../replicas/migrations/index.ts'
 import type { Agent } from '../agent.ts'
 import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
@@ -99,7 +100,10 @@ export async function startGossip(
   const earlyEvents = collectEarlyEvents(serf)
   await keyHistory.trackKeys(() => keyring?.keys ?? [], host, scope)
   const backend = () => components.backend()
-  const peerDeps = { ...host, serf, cluster: keyring, routes: ALL_ROUTES, backend }
+  const translator = new OlderAgents(node =>
+    serf.members().some(({ name, status }) => name === node && status !== 'left'),
+  )
+  const peerDeps = { ...host, serf, cluster: keyring, routes: ALL_ROUTES, backend, translator }
   const peers = await startPeers(config, peerDeps, scope)
   const records = new MemberRecords({ ...host, serf, peers, own: () => tags.record }, scope)
   components.add({

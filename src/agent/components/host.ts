@@ -1,8 +1,9 @@
 import { startApi } from '../../cluster/api/server.ts'
-import { componentLog, VERSION } from '../../base/tools/index.ts'
+import { componentLog, messageOf, VERSION } from '../../base/tools/index.ts'
 import { assertTagsFit } from '../../host/announce/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
+import { assertKnownFormat, recordFormat } from '../../replicas/migrations/index.ts'
 import { Dashboard } from '../dashboard.ts'
 import { ensureTrustedDirectory, lockRunDir } from '../drivers/run-dir-lock.ts'
 import { type EventLogWriter, startEventLogWriter } from '../event-log/event-log-writer.ts'
@@ -23,6 +24,11 @@ export async function claimAgentDirectories(host: HostContext): Promise<void> {
   const lock = await lockRunDir(config.run_dir, clock, signal)
   scope.defer(() => lock.release({ remove: true }))
   ensureTrustedDirectory('state_dir', state_dir)
+  // An existing state directory has been migrated by now, so one without a format is new.
+  if (assertKnownFormat(state_dir) === undefined)
+    await recordFormat(state_dir).catch(failure =>
+      log.warn({ reason: messageOf(failure) }, 'cannot record the format of the state directory'),
+    )
 }
 
 /**

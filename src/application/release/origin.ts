@@ -3,7 +3,8 @@
  * the application's current hosts. This file does no I/O.
  */
 import { createHmac } from 'node:crypto'
-import type { Origin } from '../../replicas/applications/schema.ts'
+import { toStoredService } from '../../replicas/applications/index.ts'
+import type { DeclaredService, Origin } from '../../replicas/applications/schema.ts'
 import { hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationSpec,
@@ -22,6 +23,11 @@ export function saltedHash(salt: string, value: unknown): string {
   return createHmac('sha256', salt).update(JSON.stringify(value)).digest('hex').slice(0, 32)
 }
 
+/** Returns the digest by which one host's copy of a service's settings is checked against another's. */
+export function hashService(salt: string, service: DeclaredService): string {
+  return saltedHash(salt, toStoredService(service))
+}
+
 /**
  * Creates a release's origin, with the settings of all its services. The `trees` field is still empty.
  */
@@ -33,7 +39,7 @@ export function createReleaseOrigin(application: ApplicationSpec, salt: string, 
       hosts.length === application.hosts.length && !hasData(written)
         ? undefined
         : hosts.map(toHostLabel),
-    digest: saltedHash(salt, written),
+    digest: hashService(salt, written),
     hasVolumes: hasData(written) || listWritableVolumes(written.settings).length > 0 || undefined,
     hasAddress: hasAddress({ ...written, hosts }) || undefined,
     variables: Object.keys(written.settings.env ?? {}),

@@ -9,18 +9,13 @@ import { splitDomain } from '../../base/tools/index.ts'
 import { toFullName } from '../../cluster/tags/tags.ts'
 import { type Path, listSettingPaths, resolvePaths } from '../../config/index.ts'
 import { pairs, serviceScale, splitScale, type WrittenService } from '../../host/supervisor/schema.ts'
-import {
-  DATA_DIR,
-  type DataMount,
-  buildDataDirPath,
-  detectDataMounts,
-} from '../../host/volumes/index.ts'
+import { buildDataDirPath } from '../../host/volumes/index.ts'
 import {
   listDataPaths,
   isContainer,
   isDatabase,
   BUILT_IMAGE_REGISTRY,
-  listWritableMounts,
+  listRequiredMounts,
 } from '../../replicas/applications/index.ts'
 import {
   applicationPaths,
@@ -228,22 +223,6 @@ export function buildHostRelease(
       settings,
     }),
   ) as Release
-}
-
-/**
- * Returns the volumes that must be present before a service starts: those that it writes to, and those
- * that it reads while another service on the host writes to them. A process without `data` still counts
- * as reading `DATA_DIR`, because all processes see the symlinks into that directory.
- */
-function listRequiredMounts(
-  service: ApplicationService,
-  services: readonly ApplicationService[],
-): DataMount[] {
-  const written = services.flatMap(listWritableMounts).map(({ volume }) => volume)
-  const mounts: DataMount[] = isContainer(service)
-    ? detectDataMounts(service.settings)
-    : [{ volume: DATA_DIR, target: '', isReadOnly: !service.data, engine: 'files' }]
-  return mounts.filter(({ volume }) => written.includes(volume))
 }
 
 /**

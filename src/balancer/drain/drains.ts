@@ -32,7 +32,7 @@ export const oneLine = z
 /** A Unix time in milliseconds, limited to the range that JavaScript can format as a date. */
 const time = z.int().min(0).max(1e14)
 
-const StoredDrain = z.object({
+export const StoredDrain = z.object({
   by: oneLine,
   atMs: time,
   deadlineMs: time.optional(),

@@ -24,7 +24,7 @@ import { runAndRecordCommand } from './commands.ts'
 import { oneLine } from './drains.ts'
 import type { MaintenanceResult, OwnMaintenance } from './responses.ts'
 
-const StoredMaintenance = z.object({ by: oneLine, message: oneLine.optional() })
+export const StoredMaintenance = z.object({ by: oneLine, message: oneLine.optional() })
 
 interface MaintenanceDeps {
   readonly clock: Clock

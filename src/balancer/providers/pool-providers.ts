@@ -95,7 +95,7 @@ const SavedServers = z.array(
  * The contents of the state file. `origins` records which configuration each saved list came from, as a
  * hash from `hashProviderSpec`.
  */
-const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
+export const Saved = z.object({ servers: SavedServers, origins: z.array(z.string()) })
 
 /**
  * Runs the providers that pools specify in `from`. Each provider's last list is kept in memory and on

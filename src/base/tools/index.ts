@@ -114,7 +114,7 @@ export {
 export { sumOf } from './sum-of.ts'
 export { TickTimer } from './tick-timer.ts'
 export { withTimeout } from './timeout.ts'
-export { VERSION } from './version.ts'
+export { FORMAT, isNewerVersion, VERSION } from './version.ts'
 export {
   canModifyEntry,
   buildRunAsPrefix,

@@ -379,6 +379,9 @@ function describeStateAfterStop(
     return `${application} may be stopped${stop.isClean ? ', and its cleanup has not finished' : ''}. Run this command again.`
   if (steps.some(step => step.kind === 'stage' && step.fences.length > 0))
     return `No data was replaced, but ${application} may be stopped. Run this command again.`
+  // A host's agent may be down after a failed upgrade, and the error says whether it is.
+  if (steps.some(step => step.kind === 'install' && step.isUpgrade))
+    return 'No host switched to the new release. Any host on which Muster was upgraded keeps the new version.'
   return steps.length === 0
     ? 'Nothing was changed.'
     : 'No host switched to the new release, so everything runs as before.'

@@ -5,7 +5,7 @@ import {
   facilityNumber,
   type ReleaseSets,
   loadConfig,
-  loadLastGoodConfig,
+  loadStartupConfig,
   SETTINGS,
   reloadWithReleaseSets,
 } from '../../config/index.ts'
@@ -25,6 +25,7 @@ import { createLog, type ProcessLog } from '../host/log.ts'
 import { removeMusterEnv } from '../host/muster-env.ts'
 import { prepareReadyNotification } from '../host/ready-notification.ts'
 import { Signals } from '../host/signals.ts'
+import { commitUnlessUpgrading, prepareState } from '../host/state.ts'
 import { Syslog } from '../host/syslog.ts'
 import { type CommandSpec, option, splitAtDoubleDash } from '../options/command-spec.ts'
 import { chooseFallbackDirs } from '../options/standard-dirs.ts'
@@ -105,6 +106,7 @@ async function runAgent(
   input: ConfigInput & { readonly notificationFd?: number | undefined },
 ): Promise<number> {
   const env = removeMusterEnv()
+  await prepareState({ ...input, env })
   const { config, fileError } = readConfigOrLastGood({ ...input, env })
   const syslog = config.log.syslog
     ? new Syslog(facilityNumber(config.log.syslog_facility), { clock: systemClock })
@@ -142,6 +144,7 @@ async function runAgent(
     // Attempt a reload anyway, because its failure makes `muster status` show the error.
     if (fileError !== undefined) await reloadConfig(agent, log)
     await notifyReady()
+    await commitUnlessUpgrading(config.state_dir, log)
     await agent.ended
     while (agent.isRestarting) {
       signals.detach()
@@ -170,13 +173,7 @@ async function runAgent(
  * @throws ConfigError if there is no fallback
  */
 function readConfigOrLastGood(input: ConfigInput) {
-  try {
-    return { config: loadConfig(input) }
-  } catch (fileError) {
-    const config = process.stderr.isTTY ? undefined : loadLastGoodConfig(input)
-    if (config === undefined) throw fileError
-    return { config, fileError }
-  }
+  return loadStartupConfig(input, !process.stderr.isTTY)
 }
 
 /** Returns the fields of the log line `the agent is up`. */

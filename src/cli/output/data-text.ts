@@ -8,6 +8,7 @@ const STATES = {
   used: 'used by ',
   lost: 'LOST, used by ',
   unused: 'unused',
+  unknown: 'unknown, because the release cannot be read',
 }
 
 /**

@@ -12,10 +12,12 @@ export {
   PeerClient,
   type ClusterKeys,
   startPeerApi,
+  type Translator,
 } from './drivers/peers.ts'
 export { startApi } from './drivers/server.ts'
+export type { RawRequest, RawResponse } from './endpoints.ts'
 export { formatPrometheusMetrics } from './metrics.ts'
 export * as params from './params.ts'
-export { respondToSelf } from './respond.ts'
+export { type ReceivedRequest, respondToSelf } from './respond.ts'
 export { type ApiRoute, type InternalRoutes, KIB, MIB } from './route.ts'
 export { ROUTES } from './routes.ts'

@@ -14,13 +14,15 @@ import { type Clock, type Log, messageOf, type Scope, StateFile } from '../../ba
  */
 const CHECK_MS = 1_000
 
+export const KeyIds = z.array(z.string())
+
 export class KeyHistory {
   readonly #file: StateFile<string[]>
   /** The key hashes that are saved in the state file. */
   #saved: readonly string[] = []
 
   constructor(stateDir: string) {
-    this.#file = new StateFile(join(stateDir, 'cluster-key-ids.json'), z.array(z.string()))
+    this.#file = new StateFile(join(stateDir, 'cluster-key-ids.json'), KeyIds)
   }
 
   /**

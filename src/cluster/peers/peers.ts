@@ -1,6 +1,12 @@
 import type { Duplex } from 'node:stream'
 import { type ApiBackend, NotFoundError, PeerUnreachableError, type RouteTable } from '../api/index.ts'
-import { openPeerStream, PeerClient, type ClusterKeys, startPeerApi } from '../api/server.ts'
+import {
+  openPeerStream,
+  PeerClient,
+  type ClusterKeys,
+  startPeerApi,
+  type Translator,
+} from '../api/server.ts'
 import {
   type Clock,
   componentLog,
@@ -31,6 +37,7 @@ interface PeersDeps {
   readonly cluster: ClusterKeys | undefined
   readonly routes: RouteTable
   readonly backend: () => ApiBackend | undefined
+  readonly translator?: Translator | undefined
 }
 
 /**
@@ -79,7 +86,7 @@ export async function startPeers(
   }: Pick<NodeSettings, 'cluster'> & {
     readonly api: { readonly peer_port?: number | false | undefined }
   },
-  { clock, log, serf, cluster: clusterKeys, routes, backend }: PeersDeps,
+  { clock, log, serf, cluster: clusterKeys, routes, backend, translator }: PeersDeps,
   scope: Scope,
 ): Promise<Peers> {
   const { balancer_key: balancerKey, allow_commands_from: commandsFrom } = cluster
@@ -128,6 +135,7 @@ export async function startPeers(
       routes,
       backend,
       acceptStream,
+      translator,
     }
     try {
       const isMember = (ip: string) =>
@@ -160,6 +168,7 @@ export async function startPeers(
       addressOf: resolvePeerAddress,
       clients,
       missing,
+      translator,
     }),
     ...createPeerQueries({ serf, log }),
     balancerStreams,

@@ -22,6 +22,8 @@ import {
   type PeerClient,
   respondToSelf,
   type ApiRoute,
+  type RawRequest,
+  type Translator,
 } from '../api/server.ts'
 import {
   type Address,
@@ -120,6 +122,7 @@ interface RequestDeps {
    * request needs a client that is undefined in `clients`.
    */
   readonly missing: KeyNeededError['missing']
+  readonly translator?: Translator | undefined
 }
 
 export function createPeerRequests(deps: RequestDeps): PeerRequests {
@@ -193,7 +196,7 @@ function askSelf<E extends PeerEndpoint>(
 }
 
 async function askOtherAgent<E extends PeerEndpoint>(
-  { routes, addressOf, clients, missing }: RequestDeps,
+  { routes, addressOf, clients, missing, translator }: RequestDeps,
   node: string,
   endpoint: E,
   request: RequestOf<E>,
@@ -203,7 +206,9 @@ async function askOtherAgent<E extends PeerEndpoint>(
   const address = addressOf(node, chooseKeyKind(route))
   const client = clients[chooseKeyKind(route)]
   if (client === undefined) throw new KeyNeededError(missing)
-  const response = await client.send(node, address, toRawRequest(endpoint, request), options)
+  const send = (raw: RawRequest) => client.send(node, address, raw, options)
+  const raw = toRawRequest(endpoint, request)
+  const response = await (translator?.ask(node, raw, send) ?? send(raw))
   return await parsePeerResponse(route, response, node)
 }
 

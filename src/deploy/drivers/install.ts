@@ -4,7 +4,6 @@ import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { parseRuntimePackageName } from '../../application/index.ts'
 import {
-  JobQueue,
   memoize,
   messageOf,
   findInstallDirectory,
@@ -28,21 +27,23 @@ interface Installation {
 }
 
 /**
- * Installs Muster and packages on the hosts in parallel, except that hosts with a running agent are
- * upgraded one at a time.
- * @throws ProgramError if an installation fails.
+ * Installs Muster and packages on the hosts. Hosts that already have Muster are upgraded first and one
+ * at a time, so that no other host is touched after an upgrade has failed.
+ * @throws Error that names the host if an installation fails.
  */
 export async function installOnHosts(
   installations: readonly Installation[],
   hosts: readonly HostFacts[],
   work: CommandContext,
 ): Promise<void> {
-  const upgrades = new JobQueue()
-  await runOnEachHost(installations, step => {
-    const start = () =>
-      installOnHost(step, hosts.find(({ label }) => label === step.host)?.system, work)
-    return step.isUpgrade ? upgrades.run(start) : start()
-  })
+  const install = (step: Installation) =>
+    installOnHost(step, hosts.find(({ label }) => label === step.host)?.system, work)
+  const upgrades = installations.filter(({ isUpgrade }) => isUpgrade)
+  for (const step of upgrades) await runOnEachHost([step], install)
+  await runOnEachHost(
+    installations.filter(step => !upgrades.includes(step)),
+    install,
+  )
 }
 
 export async function installWireGuard(

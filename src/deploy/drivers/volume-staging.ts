@@ -5,6 +5,7 @@
 import { formatBytes, messageOf, shell } from '../../base/tools/index.ts'
 import { supportsSqlDump } from '../../host/volumes/index.ts'
 import { type ListedCopy, shortIdOf } from '../../replicas/backups/index.ts'
+import { assertReadableSnapshot } from '../../replicas/migrations/index.ts'
 import type { Staging, StepOf, Transfer } from '../plan/steps.ts'
 import type { RequestFor } from '../protocol/operations.ts'
 import { LAST_PIECE, type ArchiveChunk, toPieces } from '../protocol/pieces.ts'
@@ -194,10 +195,12 @@ async function stageTransfer(
 
 /** Calls `attempt` with each copy of a snapshot until one succeeds, because a copy may be damaged. */
 export async function tryEachSnapshotCopy(
-  { copies }: { readonly copies: readonly ListedCopy[] },
+  snapshot: { readonly format?: number | undefined; readonly copies: readonly ListedCopy[] },
   work: HostCallContext,
   attempt: (copy: ListedCopy) => Promise<void>,
 ): Promise<void> {
+  assertReadableSnapshot(snapshot)
+  const { copies } = snapshot
   for (const copy of copies)
     try {
       return await attempt(copy)

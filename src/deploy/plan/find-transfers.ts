@@ -326,11 +326,11 @@ function findRestoreSource(
 }
 
 function toSnapshotSource(
-  { id, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
+  { id, format, untilMs: atMs, method, bytes, image, copies }: ListedSnapshot,
   { host }: VolumeUse,
 ): TransferSource {
   // The image that the snapshot names will run on the volume's host. Only use that name if the snapshot
   // comes from the same host, so that another host can't choose what runs there.
   const isOwn = copies[0]?.host === host && !copies[0].isOffsite
-  return { kind: 'snapshot', id, atMs, method, bytes, image: isOwn ? image : undefined, copies }
+  return { kind: 'snapshot', id, format, atMs, method, bytes, image: isOwn ? image : undefined, copies }
 }

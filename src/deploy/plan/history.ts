@@ -2,7 +2,7 @@
 import {
   type ApplicationSpec,
   toHostLabel,
-  saltedHash,
+  hashService,
   collectStrings,
   findCurrentVolumes,
 } from '../../application/index.ts'
@@ -259,7 +259,7 @@ export class History {
     )
     const own = agent.releases.flatMap(release => release?.origin?.services ?? [])
     return own.some(({ written }) =>
-      digests.some(({ salt, digest }) => saltedHash(salt, written) === digest),
+      digests.some(({ salt, digest }) => hashService(salt, written) === digest),
     )
   }
 
@@ -272,7 +272,7 @@ export class History {
       .flatMap(({ agent }) => [...agent.releases, agent.databaseRelease])
       .flatMap(release => release?.origin ?? [])
       .flatMap(origin => origin.services.map(({ written }) => ({ origin, written })))
-      .find(({ written }) => saltedHash(salt, written) === digest)
+      .find(({ written }) => hashService(salt, written) === digest)
   }
 
   /**
@@ -290,7 +290,7 @@ export class History {
 
   /** Returns the settings that a service had in a past release, or undefined if no host has them. */
   findServiceSettings({ origin }: PastRelease, { digest, written }: Origin['services'][number]) {
-    return saltedHash(origin.salt, written) === digest
+    return hashService(origin.salt, written) === digest
       ? written
       : this.#findVerifiedSettings(origin.salt, digest)?.written
   }
@@ -309,7 +309,7 @@ export class History {
     const copies = this.#all.filter(({ name }) => name === past.name)
     return copies.flatMap(({ isTrusted, origin: { services, secrets = [] } }) => {
       const verifiedServices = services.filter(({ written }) =>
-        digests.includes(saltedHash(past.origin.salt, written)),
+        digests.includes(hashService(past.origin.salt, written)),
       )
       const texts = collectStrings(
         verifiedServices.map(({ written }) => [written.settings.env, written.secrets]),

@@ -7,6 +7,7 @@ import {
   chooseReleasePartForProcesses,
   parseRuntimePackageName,
 } from '../../application/index.ts'
+import { isNewerVersion } from '../../base/tools/index.ts'
 import { isContainer } from '../../replicas/applications/index.ts'
 import type { System } from '../protocol/survey.ts'
 import { checkBalancerClaims } from './balancers.ts'
@@ -37,16 +38,19 @@ export function* checkHosts({
       maySkip: hosts.length > 0,
       hasData: volumes.some(volume => volume.isCurrent && volume.host === host),
     }
-  for (const { label: host, muster, system } of hosts) {
-    const { version = '' } = muster ?? system.muster ?? {}
-    if (version.localeCompare(facts.muster.version, 'en', { numeric: true }) > 0)
+  for (const hostFacts of hosts) {
+    const { label: host, muster, system } = hostFacts
+    const version = findMusterVersion(hostFacts) ?? ''
+    if (isNewerVersion(version, facts.muster.version))
       yield { code: 'newer-muster', host, version, own: facts.muster.version }
-    if (muster !== undefined && muster.agent === undefined && system.has.includes('configuration'))
-      yield { code: 'agent-down', host }
+    // An upgrade may be what repairs an older agent.
+    const isDown =
+      muster !== undefined && muster.agent === undefined && system.has.includes('configuration')
+    if (isDown && !needsUpgradeFirst(facts, hostFacts)) yield { code: 'agent-down', host }
   }
   // A host's claim to be a load balancer may need to be confirmed by another host, so only check these
   // claims if all hosts responded.
-  if (facts.failures.length === 0 && !hosts.some(hasIncompatibleMuster))
+  if (facts.failures.length === 0 && !hosts.some(host => needsUpgradeFirst(facts, host)))
     yield* checkBalancerClaims(hosts, application)
   yield* checkSameCluster(hosts)
 }
@@ -65,11 +69,12 @@ function* checkSameCluster(hosts: readonly HostFacts[]): RuleResults {
 }
 
 /**
- * Plans an upgrade for each host whose version of Muster doesn't speak this protocol.
+ * Plans an upgrade for each host that has an older version of Muster, or a build that doesn't speak this
+ * protocol. Such a host may describe its state in an older format, which no other rule knows.
  * @returns true if there is such a host, in which case nothing else can be planned until it is upgraded
  */
 export function* planProtocolUpgrades(site: Pick<Site, 'facts' | 'hosts'>): RuleResults<boolean> {
-  const old = site.hosts.filter(hasIncompatibleMuster)
+  const old = site.hosts.filter(host => needsUpgradeFirst(site.facts, host))
   for (const host of old) yield* planInstall(site, host, [], true)
   if (old.length > 0) yield { code: 'after-upgrade', hosts: labelsOf(old) }
   return old.length > 0
@@ -145,8 +150,16 @@ export function listMissingPackages(
   ]
 }
 
-function hasIncompatibleMuster({ muster, system }: HostFacts): boolean {
-  return muster === undefined && (system.programs.includes('muster') || system.muster !== undefined)
+function needsUpgradeFirst(facts: Site['facts'], host: HostFacts): boolean {
+  const { muster, system } = host
+  const isHalfInstalled = system.muster?.isBroken === true && muster?.agent === undefined
+  if (muster !== undefined)
+    return isHalfInstalled || isNewerVersion(facts.muster.version, muster.version)
+  return system.programs.includes('muster') || system.muster !== undefined
+}
+
+function findMusterVersion({ muster, system }: HostFacts): string | undefined {
+  return (muster ?? system.muster)?.version
 }
 
 function isSupported({ name, has }: System): boolean {

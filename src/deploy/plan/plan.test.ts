@@ -304,6 +304,23 @@ const ROWS: Record<string, Row> = {
     steps: 'install a',
     says: 'all other steps',
   },
+  'an older version of Muster is upgraded before a rollback, which would send it a newer format': {
+    before: [{}, V2],
+    change: site => (site.host('b').survey.version = '0.9.0'),
+    command: ROLLBACK,
+    steps: 'install b',
+  },
+  'an older agent that cannot start is upgraded, because that may repair it': {
+    change: site => Object.assign(site.host('a').survey, { version: '0.9.0', agent: undefined }),
+    steps: 'install a',
+  },
+  'the HAProxy of a load balancer whose agent is down is not called another program': {
+    change: site => {
+      site.host('a').survey.agent = undefined
+      system('a', { listeners: [{ port: 80, program: 'haproxy' }] })(site)
+    },
+    refusals: ['agent-down a'],
+  },
   'a host whose agent is down is not provisioned again': {
     change: site => (site.host('c').survey.agent = undefined),
     refusals: ['agent-down c'],

@@ -5,7 +5,7 @@
 import {
   recreateApplication,
   toHostLabel,
-  saltedHash,
+  hashService,
   withCurrentVolumes,
 } from '../../application/index.ts'
 import { isDatabaseServerMount } from '../../host/volumes/index.ts'
@@ -92,7 +92,7 @@ function withRunningDatabases(
         isDatabase(written) &&
         listVolumeUses([{ ...written, hosts: [''] }]).some(use => databaseVolumes.includes(use.name)))
     const index = origin.services.findIndex(isReplaced)
-    const entry = { ...service, digest: saltedHash(origin.salt, service.written) }
+    const entry = { ...service, digest: hashService(origin.salt, service.written) }
     origin = {
       ...origin,
       services: index < 0 ? [...origin.services, entry] : origin.services.with(index, entry),
@@ -161,7 +161,7 @@ function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Ori
     if (image === undefined || !listWritableMounts(service.written).some(isDatabaseServerMount))
       return service
     const written = { ...service.written, settings: { ...service.written.settings, image } }
-    return { ...service, written, digest: saltedHash(origin.salt, written) }
+    return { ...service, written, digest: hashService(origin.salt, written) }
   })
   return { ...origin, services }
 }

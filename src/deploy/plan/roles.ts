@@ -53,8 +53,13 @@ function* checkBalancerPortIsFree({
   named,
 }: Pick<Site, 'application' | 'hosts' | 'named'>): RuleResults {
   const port = Number(/(\d+)(?: |$)/.exec(resolveListenAddress(application))?.[1])
+  // HAProxy outlives its agent, so the listener on a host whose agent is down may be Muster's own.
+  const isAgentDown = ({ muster, system }: HostFacts) =>
+    muster?.agent === undefined && system.has.includes('configuration')
   const findListener = (host: HostFacts) =>
-    isRunningBalancer(host) ? undefined : host.system.listeners.find(each => each.port === port)
+    isRunningBalancer(host) || isAgentDown(host)
+      ? undefined
+      : host.system.listeners.find(each => each.port === port)
   const free = hosts.filter(host => !findListener(host)).map(({ destination }) => destination)
   for (const host of hosts.filter(({ destination }) => named.includes(destination))) {
     const holder = findListener(host)

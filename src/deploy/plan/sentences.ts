@@ -305,7 +305,7 @@ const NOTES = {
 /** The things that a dry run can't determine, because they depend on the results of earlier steps. */
 const LATER = {
   'after-upgrade': ({ hosts }: { hosts: Names }) =>
-    `all other steps, because this version of Muster cannot query the version on ${joinNames(hosts)}`,
+    `all other steps, because Muster has to be upgraded on ${joinNames(hosts)} first`,
   'private-network': ({ hosts }: { hosts: Names }) =>
     `whether the other hosts can reach ${joinNames(hosts)} over a private network. If not, Muster sets up WireGuard`,
   'after-loading': (_fields: object) =>

@@ -47,9 +47,9 @@ export function planReleaseSwitch<Host extends SwitchMember>(
   const behind = members.filter(
     ({ agent }) => !isActive || agent.application.complete[0]?.number !== active.number,
   )
-  const lacking = members.filter(
-    host => behind.includes(host) || isPartialRelease(host.agent.releases[0], host.agent.isBalancer),
-  )
+  const needsNewCopy = ({ agent: { releases, isBalancer } }: Host) =>
+    releases[0] === null || isPartialRelease(releases[0], isBalancer)
+  const lacking = members.filter(host => behind.includes(host) || needsNewCopy(host))
   if (lacking.length === 0) return undefined
   return {
     offer: { ...offer, number: isActive ? active.number : computeNextDeployNumber(members) },

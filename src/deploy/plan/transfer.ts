@@ -43,6 +43,7 @@ export type TransferSource =
   | {
       kind: 'snapshot'
       id: string
+      format?: number | undefined
       atMs: number
       method: Engine
       bytes: number

@@ -121,6 +121,14 @@ const ReleaseContent = z.object({
 const CheckedRelease = Release.refine(release => ReleaseContent.safeParse(release).success)
 
 /**
+ * Returns a release unless it would make a survey invalid. A host reports such a release as damaged, so
+ * that a deploy can replace it.
+ */
+export function keepIfValid(release: Release | undefined): Release | undefined {
+  return CheckedRelease.safeParse(release).success ? release : undefined
+}
+
+/**
  * One host's summary of an application: where it runs, and which services and settings are missing from
  * that host's copy of the release (`lacks`).
  */

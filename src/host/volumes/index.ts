@@ -22,6 +22,7 @@ export {
   hasFiles,
   listFiles,
   measureDirectoryUsage,
+  measureMissingSpace,
   packFiles,
   readPostgresMajorVersion,
   unpackFiles,

@@ -17,6 +17,8 @@ export type Engine = z.output<typeof Engine>
  */
 export const Identity = z.object({ born: z.string(), inode: z.string() })
 export type Identity = z.output<typeof Identity>
+/** An identity that no directory has. A volume that is recorded with it counts as lost. */
+export const DELETED: Identity = { born: 'deleted', inode: '' }
 
 /** A pulled Docker image that a service has run with the volume's current contents. */
 export const VolumeImage = z.object({
@@ -29,7 +31,8 @@ export type VolumeImage = z.output<typeof VolumeImage>
 
 export const VolumeRecord = z.object({
   name: z.string(),
-  identity: Identity,
+  /** Absent until `Volumes.identifyDirectories` or `Volumes.open` has seen the volume's directory. */
+  identity: Identity.optional(),
   /**
    * True once a database server has stored files in the volume. From then on, the volume counts as lost
    * if it is empty.
@@ -63,6 +66,8 @@ export type Reason = z.output<typeof Reason>
 /** The contents of `snapshot.json`, which describes the directory `files` next to it. */
 export const DirectorySnapshot = z.object({
   id: z.hex().length(64),
+  /** The format that the snapshot was made in. Absent if it is older than format 2. */
+  format: z.int().optional(),
   volume: z.string(),
   /** The volume's generation, or 0 if no completed deploy used these files as a volume. */
   generation: z.int(),

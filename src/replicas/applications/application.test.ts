@@ -17,6 +17,7 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     setCompleteInCluster: async () => undefined,
     numbersOfOthers: () => [],
     knowsCluster: () => true,
+    isReadable: () => true,
     isFenced: () => false,
     hasOldServers: () => false,
     save: async () => undefined,

@@ -56,6 +56,8 @@ export interface ApplicationDeps {
    * now in use on another host, for example after `muster restore` or a deploy that this host missed.
    */
   readonly isFenced: (saved: SavedApplication) => boolean
+  /** Returns true if the files of the last completed deploy's release can be read. */
+  readonly isReadable: () => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
   /**
    * Activates a release set, or removes the application if `releaseSet` is undefined. The services are
@@ -74,6 +76,11 @@ interface Lease {
   /** The host that runs the deploy job. */
   readonly node: string
   readonly untilMs: number
+  /**
+   * True if the last completed deploy's release is unreadable, or couldn't be activated at all. The new
+   * release then starts as in a first deploy, so that a deploy can always replace a broken release.
+   */
+  readonly startsAfresh: boolean
 }
 
 /**
@@ -151,6 +158,11 @@ export class Application {
   get currentRelease(): string | undefined {
     const { complete, hasWorkers } = this.#active ?? {}
     return hasWorkers === true && complete === this.#saved.complete[0]?.release ? complete : undefined
+  }
+
+  /** The release that the deploy in progress replaces. Undefined if there is none that could run. */
+  get releaseToReplace(): string | undefined {
+    return this.#lease?.startsAfresh ? undefined : this.#saved.complete[0]?.release
   }
 
   report(): ApplicationReport {
@@ -320,7 +332,8 @@ export class Application {
     // The deploy job only ever adds to `tries`, its list of services to test. A request with a shorter
     // list must therefore be an older one that arrived late, so keep the longer list.
     const tries = open !== undefined && open.tries.length > asked.length ? open.tries : asked
-    this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS }
+    const startsAfresh = open?.startsAfresh ?? (this.#active === undefined || !this.#deps.isReadable())
+    this.#lease = { deploy, stage, tries, node, untilMs: clock.nowMs() + LEASE_MS, startsAfresh }
     this.#hasCheckedCluster = true // the job's request proves that this host is in contact with the cluster
   }
 
@@ -362,16 +375,17 @@ export class Application {
   }
 
   #computeReleaseSet(): ReleaseSet | undefined {
-    const { complete, databases } = this.#saved
+    const { databases } = this.#saved
     const { deploy, stage, tries = [] } = this.#lease ?? {}
     const tried =
       deploy && stage && stage !== 'open'
         ? { release: deploy.release, stage, tries, keepsDatabases: deploy.keepsDatabases }
         : undefined
-    if (complete[0] === undefined && tried === undefined) return undefined
+    const complete = this.releaseToReplace
+    if (complete === undefined && tried === undefined) return undefined
     const hasWorkers = hasReachedStage(stage, 'all') || this.#mayRunWorkers()
     return {
-      complete: complete[0]?.release,
+      complete,
       tried,
       databases,
       hasWorkers,

@@ -9,6 +9,7 @@
 export { Application, LEASE_MS } from './application.ts'
 export { announceDeploysAtStartup, Applications, CompleteReleases } from './drivers/applications.ts'
 export {
+  findReadProblem,
   listApplications,
   readReleasesOfCompletedDeploys,
   readPublicIps,
@@ -16,6 +17,7 @@ export {
   readReleaseIfAny,
   readRunningRelease,
   readSavedApplication,
+  readSavedApplicationOrEmpty,
   readVolumes,
   readSavedReleaseSet,
 } from './drivers/application-files.ts'
@@ -25,6 +27,8 @@ export { DiskWatch } from './drivers/disk-watch.ts'
 export { UsageMeter } from './drivers/usage.ts'
 export { gidsInUse, killProcessesInLayers } from './drivers/leftovers.ts'
 export { describeSinglePointsOfFailure } from './single-points.ts'
+export { SECTION_FIELDS, SERVICE_FIELDS } from './release-fields.ts'
+export { StoredRelease, toStoredRelease, toStoredService } from './stored-release.ts'
 export type { Topology } from './topology.ts'
 export {
   listDomainChanges,
@@ -65,6 +69,7 @@ export {
   NO_VOLUMES,
   resolvePathInCode,
   findDatabaseServer,
+  listRequiredMounts,
   listVolumeUses,
   type VolumeUse,
   listWritableMounts,

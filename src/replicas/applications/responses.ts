@@ -96,7 +96,7 @@ export type ServiceContext = Infer<typeof ServiceContext>
 const StoredVolume = z.object({
   name: text.max(4_096),
   generation: integer.optional(), // absent if the volume isn't in the volume table
-  state: z.enum(['used', 'lost', 'unused']),
+  state: z.enum(['used', 'lost', 'unused', 'unknown']), // `unknown` if the release can't be read
   usedBy: z.array(name).max(100),
   folder: text.max(4_096).optional(),
   bytes: integer.min(0).optional(), // absent if measuring the size timed out

@@ -304,8 +304,9 @@ export const WrittenFiles = z.object({
 export type WrittenFiles = z.output<typeof WrittenFiles>
 
 /**
- * The contents of `releases/ID.json`, which is this host's part of a release and contains secrets. The
- * file is only ever replaced if it is incomplete (see `isPartialRelease`).
+ * One host's part of a release, which contains secrets. `stored-release.ts` defines how it is stored in
+ * `releases/ID.json`. That file is only ever replaced if it is incomplete (see `isPartialRelease`), or
+ * if the agent can't use it.
  */
 export const Release = z.object({
   /** The trees that this host needs. */

@@ -9,8 +9,12 @@ export type ApplicationAlert =
    * restore has stopped this host's services that write to the volume, and `copies-differ` otherwise.
    */
   | { readonly code: 'fenced' | 'copies-differ'; readonly application: string }
-  /** The release that should run cannot be activated. */
-  | { readonly code: 'release-not-applied'; readonly application: string; readonly problem: string }
+  /** The release that should run cannot be activated, or its files cannot even be read. */
+  | {
+      readonly code: 'release-not-applied' | 'release-unreadable'
+      readonly application: string
+      readonly problem: string
+    }
 
 export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
   'release-outdated': {
@@ -50,7 +54,17 @@ export const APPLICATION_ALERTS: AlertTypes<ApplicationAlert> = {
       say`${node} cannot switch ${application} to the correct release`,
     description: ({ application, problem }) =>
       say`this host cannot switch ${application} to the release that should be running, so the application's services are unchanged: ${problem}`,
-    next: 'Fix the cause. The agent retries every second',
+    next: 'Fix the cause, or deploy a release that works. The agent retries every second',
+  },
+  'release-unreadable': {
+    topic: 'host',
+    severity: 'critical',
+    subject: ({ application }) => application,
+    summary: ({ node, application }) => say`${node} cannot read the release of ${application}`,
+    description: ({ node, application, problem }) =>
+      say`${node} cannot read the release of ${application}: ${problem}. The agent can't start that application's services or back up its volumes. Its data is kept, and other applications are not affected`,
+    next: ({ application }) =>
+      say`Deploy ${application} from its directory, which replaces the release`,
   },
 }
 

@@ -41,6 +41,22 @@ export function listWritableMounts(service: DeclaredService): DataMount[] {
 }
 
 /**
+ * Returns the volumes that must be present before a service starts: those that it writes to, and those
+ * that it reads while another service on the host writes to them. A process without `data` still counts
+ * as reading `DATA_DIR`, because all processes see the symlinks into that directory.
+ */
+export function listRequiredMounts(
+  service: DeclaredService,
+  services: readonly DeclaredService[],
+): DataMount[] {
+  const written = services.flatMap(listWritableMounts).map(({ volume }) => volume)
+  const mounts: DataMount[] = isContainer(service)
+    ? detectDataMounts(service.settings)
+    : [{ volume: DATA_DIR, target: '', isReadOnly: !service.data, engine: 'files' }]
+  return mounts.filter(({ volume }) => written.includes(volume))
+}
+
+/**
  * Finds the database server that stores its data on a volume. Returns the service and its database
  * engine, or undefined if the release has no such service.
  */

@@ -6,6 +6,8 @@ import type { BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { ServiceSpec } from '../../host/supervisor/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 
+export const ManualScale = z.int().min(0).max(REPLICAS_MAX)
+
 /**
  * After `scale` is removed from one of this node's services or pools, the node watches the other
  * members for this long. If all of them also remove `scale` within this time, the count that was set
@@ -40,7 +42,7 @@ export class Overrides {
   constructor(ownNames: readonly string[], deps: OverridesDeps, scope: Scope) {
     this.#ownNames = ownNames
     this.#deps = deps
-    this.#table = deps.state.table('scale', z.int().min(0).max(REPLICAS_MAX))
+    this.#table = deps.state.table('scale', ManualScale)
     scope.defer(deps.serf.onChange(() => this.#forgetRemoved()))
   }
 

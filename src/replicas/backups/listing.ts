@@ -49,10 +49,10 @@ export function mergeSnapshotCopies(places: readonly SnapshotSource[]): ListedSn
 
 /**
  * Sorts a volume's snapshots newest first. It compares generations and sequence numbers instead of
- * timestamps, because a clock can be wrong.
+ * timestamps, because a clock can be wrong. The time only decides between equal numbers.
  */
 export function byNewest(a: Snapshot, b: Snapshot): number {
-  return b.generation - a.generation || b.sequence - a.sequence
+  return b.generation - a.generation || b.sequence - a.sequence || b.atMs - a.atMs
 }
 
 /** Returns the ID that all copies of a snapshot share. */

@@ -87,6 +87,8 @@ export const SnapshotId = z.hex().length(64)
 /** The contents of a volume at a point in time. */
 export const Snapshot = z.object({
   id: SnapshotId,
+  /** The format that the snapshot was taken in. Absent if it is older than format 2. */
+  format: count.optional(),
   /**
    * The volume's name. For files that were written outside the volumes, this is the name that
    * `toWrittenFilesVolumeName` returns.
@@ -94,7 +96,7 @@ export const Snapshot = z.object({
   volume: text.max(4_096),
   /** The address of the volume's host. */
   ip: text.max(64),
-  /** A volume's snapshots are ordered by generation and then by sequence number, never by time. */
+  /** A volume's snapshots are ordered by generation and then by sequence number (see `byNewest`). */
   generation: count,
   sequence: count,
   /** How the snapshot was taken. `postgres` and `mysql` mean that the snapshot is a database dump. */
@@ -126,6 +128,9 @@ export const Snapshot = z.object({
   isPinned: z.boolean().optional(),
 })
 export type Snapshot = z.output<typeof Snapshot>
+
+/** An entry in the shared state: the time of each volume's last copy, by the volume's name. */
+export const CopyTimes = z.record(z.string(), time)
 
 export const Problem = z.object({
   kind: z.enum(['failed', 'no-room', 'damaged']),

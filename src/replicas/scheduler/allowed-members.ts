@@ -14,7 +14,7 @@ type Cluster = Pick<Serf, 'members' | 'local' | 'onChange'>
 /**
  * A comma-separated list of networks, which is the most compact form for an entry in the shared state.
  */
-const NetworkList = z.string().refine(text => networks.safeParse(splitNetworks(text)).success)
+export const NetworkList = z.string().refine(text => networks.safeParse(splitNetworks(text)).success)
 
 /**
  * The cluster's members as the scheduler and restarts should see them (docs/decisions/0053). If a

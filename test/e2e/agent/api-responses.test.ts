@@ -18,6 +18,7 @@ import {
   toRawRequest,
 } from '../../../src/cluster/api/index.ts'
 import { loadResponseSchema } from '../../../src/cluster/api/server.ts'
+import { toStoredRelease } from '../../../src/replicas/applications/index.ts'
 import { applicationPaths } from '../../../src/replicas/applications/schema.ts'
 import { derivePullToken } from '../../../src/replicas/backups/drivers/pull.ts'
 import { Repository } from '../../../src/replicas/backups/drivers/repository.ts'
@@ -217,7 +218,10 @@ async function deployApplication(lb: string): Promise<void> {
   const paths = applicationPaths(stateDir, application)
   const services = { shop_jobs: { command: 'sleep 1000', pre_deploy: 'echo migrated' } }
   mkdirSync(paths.releases, { recursive: true })
-  writeFileSync(paths.release(release), JSON.stringify({ databases: [], settings: { services } }))
+  writeFileSync(
+    paths.release(release),
+    JSON.stringify(toStoredRelease({ databases: [], settings: { services } })),
+  )
   await ask(lb, 'POST /internal/offer', { application, release, number: 1 })
   await ask(lb, 'POST /internal/lease', { application, release, number: 1, job: node, stage: 'open' })
   const { id } = await ask(lb, 'POST /internal/pre-deploy', { service: 'shop_jobs', deploy: 1 })

@@ -109,6 +109,7 @@ export class Host {
       setCompleteInCluster: deploy => inCluster.set(APP, deploy),
       numbersOfOthers: () => [...numbers.values()].filter(number => number > 0),
       knowsCluster: () => alive().length > 0 && !state.isBehind(),
+      isReadable: () => true,
       isFenced: () => false,
       hasOldServers: () => clock.nowMs() < (this.services['web']?.readyAtMs ?? 0),
       save: async saved => {

@@ -81,7 +81,7 @@ export interface VirtualIpControllerDeps
   readonly explain: (status: ServiceStatus) => string | undefined
 }
 
-const saved = z.object({
+export const saved = z.object({
   bootId: z.string(),
   keepalived: keepalivedMemory,
   addresses: z.array(z.object({ ip: z.string(), routerId: z.int(), memory })),

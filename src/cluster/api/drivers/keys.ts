@@ -26,7 +26,7 @@ const KEYS_MAX = 100
  * The schema of a stored key. Keys for programs (Prometheus and Traefik) never expire, and all other
  * keys must have `untilMs`.
  */
-const StoredKey = z
+export const StoredKey = z
   .object({
     hash: z.string(),
     kind: z.enum(['code', 'key']),

@@ -34,7 +34,23 @@ export interface ClusterKeys {
   readonly keys: readonly Uint8Array[]
 }
 
+/** Translates the requests and responses that are exchanged with agents of other versions. */
+export interface Translator {
+  /** Sends a request to the agent on `node`. The response isn't validated yet. */
+  ask(
+    node: string,
+    request: RawRequest,
+    send: (request: RawRequest) => Promise<RawResponse>,
+  ): Promise<RawResponse>
+  /** Responds to another agent's request, which has been authorized. */
+  respond(
+    request: ReceivedRequest,
+    handle: (request: ReceivedRequest) => Promise<RawResponse>,
+  ): Promise<RawResponse>
+}
+
 interface PeerApiDeps extends ApiDeps {
+  readonly translator?: Translator | undefined
   readonly routes: RouteTable
   /** The balancer key. Only a client with this key may fetch certificates or open a stream. */
   readonly balancerKey?: Uint8Array | undefined
@@ -119,11 +135,10 @@ export async function startPeerApi(
       deps.backend()?.node,
     )
     if ('refusal' in access) return sendApiResponse(response, access.refusal)
-    sendApiResponse(
-      response,
-      await respond(access.route, attributedRequest, deps.backend(), deps.log),
-      access.route,
-    )
+    const handle = (received: ReceivedRequest) =>
+      respond(access.route, received, deps.backend(), deps.log)
+    const result = deps.translator?.respond(attributedRequest, handle) ?? handle(attributedRequest)
+    sendApiResponse(response, await result, access.route)
   })
   server.on('upgrade', ({ url = '' }: IncomingMessage, stream: Duplex) => {
     stream.on('error', () => stream.destroy())

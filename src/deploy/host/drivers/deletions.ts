@@ -8,6 +8,7 @@ import { measureDiskUsage, printable, UsageError } from '../../../base/tools/ind
 import { DATA_DIR, isBindMount, measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import {
   type ApplicationStorage,
+  findReadProblem,
   findStoredVolumes,
   readRelease,
   readRunningRelease,
@@ -99,10 +100,13 @@ function assertUnused(
   volume: StoredVolume,
   { stateDir, application, volumes }: ApplicationStorage,
 ): void {
-  const { complete, offers } = readSavedApplication(stateDir, application)
+  const problem = findReadProblem(stateDir, application)
+  if (problem !== undefined)
+    throw new UsageError(
+      `the running release cannot be read, so nothing was deleted: ${problem}. Deploy first`,
+    )
+  const { offers } = readSavedApplication(stateDir, application)
   const running = readRunningRelease(stateDir, application)
-  if (complete.length > 0 && running === undefined)
-    throw new UsageError('the running release cannot be read, so nothing was deleted. Deploy first')
   if (volumes.readRecords().commit !== undefined)
     throw new UsageError(
       'a deploy or a restore is still running or was interrupted, so nothing was deleted. Wait for it to finish or, if it was interrupted, deploy again',

@@ -7,6 +7,7 @@ import { temporaryDirectory } from '../../../../test/support/drivers/site.ts'
 import { endAll, endings } from '../../../../test/support/index.ts'
 import { readTree } from '../../../../test/support/volume-host.ts'
 import { LAYER_GIDS } from '../../../host/supervisor/index.ts'
+import { toStoredRelease } from '../../../replicas/applications/index.ts'
 import { killApplicationProcesses } from './build.ts'
 import { HostFiles } from './host-files.ts'
 
@@ -46,7 +47,7 @@ function setUp() {
   mkdirSync(paths.releases, { recursive: true })
   for (const id of [RUNNING, EARLIER, GONE]) {
     const layer = paths.layer(`${id}.1`)
-    writeFileSync(paths.release(id), JSON.stringify(releaseOf(id)))
+    writeFileSync(paths.release(id), JSON.stringify(toStoredRelease(releaseOf(id))))
     mkdirSync(paths.tree(treeOf(id)), { recursive: true })
     mkdirSync(`${layer}/complete`, { recursive: true })
     for (const name of ['files', 'current/home', 'current/tmp'])

@@ -9,6 +9,7 @@ import {
   sharedAddresses,
 } from '../../../balancer/vip/schema.ts'
 import {
+  FORMAT,
   messageOf,
   parseHostPort,
   poll,
@@ -43,6 +44,7 @@ import {
   Repository,
   shortIdOf,
 } from '../../../replicas/backups/index.ts'
+import { assertKnownFormat } from '../../../replicas/migrations/index.ts'
 import { describeTransfers } from '../../../balancer/drain/sentences.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { getApplicationPrefix, isBalancer } from '../../../cluster/tags/tags.ts'
@@ -57,7 +59,9 @@ import {
   readReleaseIfAny,
   readRunningRelease,
   readSavedApplication,
+  readSavedApplicationOrEmpty,
   readVolumes,
+  toStoredRelease,
 } from '../../../replicas/applications/index.ts'
 import {
   EMPTY_RELEASE,
@@ -68,7 +72,7 @@ import {
 import { createAskViaSocket, waitForRollout } from '../../../replicas/rollout/client.ts'
 import { readReleasesUsedByRuns } from '../../../replicas/cron/index.ts'
 import type { Operation, RequestFor, ResponseFor } from '../../protocol/operations.ts'
-import { summarizeApplication, type Survey } from '../../protocol/survey.ts'
+import { keepIfValid, summarizeApplication, type Survey } from '../../protocol/survey.ts'
 import { retryOnAgentTimeout } from './retry-on-timeout.ts'
 import { BuildLease } from './build-lease.ts'
 import { deleteSnapshot, deleteVolume } from './deletions.ts'
@@ -136,6 +140,10 @@ export class HostState {
             stateDir: fallbackStateDir,
             dockerSocket: undefined,
           }))
+    if (!(await isStateMigrated(socket, stateDir)))
+      throw new Error(
+        `the agent of Muster ${VERSION} has not started on this host yet. On that host, check journalctl -u muster`,
+      )
     return (this.#files ??= new HostFiles(stateDir, application, dockerSocket))
   }
 
@@ -356,13 +364,11 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     if (failure instanceof AgentUnreachableError) return undefined
     throw failure
   })
-  if (host === undefined) return baseSurvey
+  if (host === undefined || !(await isStateMigrated(socket, host.stateDir))) return baseSurvey
   const files = await context.host.getFiles()
   const { members } = await apiRequest(socket, 'GET /v1/members')
   const { stateDir } = host
-  const releases = host.application.complete.map(({ release }) =>
-    readReleaseIfAny(stateDir, application, release),
-  )
+  const read = (id = '') => keepIfValid(readReleaseIfAny(stateDir, application, id))
   await files.transfers.recoverPendingCommit(stop => withdrawOffers(stop, context), context.onLine)
   const repository = new Repository(stateDir, application)
   await repository.list(context.signal).catch(() => undefined)
@@ -385,13 +391,9 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
       name => readRunningRelease(stateDir, name)?.databases.length,
     ),
     applications: listApplications(stateDir).flatMap(name => readApplicationSummary(name, stateDir)),
-    releases: releases.map(release => release ?? null),
-    running: readRunningRelease(stateDir, application),
-    databaseRelease: readReleaseIfAny(
-      stateDir,
-      application,
-      readSavedApplication(stateDir, application).databases ?? '',
-    ),
+    releases: host.application.complete.map(({ release }) => read(release) ?? null),
+    running: keepIfValid(readRunningRelease(stateDir, application)),
+    databaseRelease: read(readSavedApplicationOrEmpty(stateDir, application).databases),
     volumes,
     otherVolumes: listApplications(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
     found: next ? await inspectVolumes(files.data, next.volumes, counted, files.transfers.copied) : {},
@@ -462,12 +464,16 @@ async function store(request: RequestFor<'store'>, context: OperationContext): P
   const { id, release, keepsDatabases } = request
   const files = await context.host.getFiles()
   const host = await fetchHostReport(context)
-  const write = (part: Release) => writeFileAtomic(files.paths.release(id), JSON.stringify(part))
+  const write = (part: Release) =>
+    writeFileAtomic(files.paths.release(id), JSON.stringify(toStoredRelease(part)))
   const read = (name: string | undefined) =>
     name === undefined ? undefined : readReleaseIfAny(host.stateDir, application, name)
   const stored = read(id)
   const running = read(host.application.complete[0]?.release)
-  const isReplaced = isPartialRelease(stored, host.isBalancer)
+  const isBroken =
+    host.application.complete[0]?.release === id &&
+    (stored === undefined || host.application.problem !== undefined)
+  const isReplaced = isBroken || isPartialRelease(stored, host.isBalancer)
   const { deploy } = readVolumes(host.stateDir, application)
   if (stored === undefined || isReplaced) await write(release)
   const offer = { application, release: id, keepsDatabases }
@@ -704,6 +710,19 @@ async function follow({ id, node }: RequestFor<'follow'>, context: OperationCont
     if (report.end !== undefined) return report
     after = report.count
   }
+}
+
+/**
+ * Returns true if the state has this version's format. It doesn't between the installation of a new
+ * version and the start of its agent.
+ * @throws if the format is newer
+ */
+async function isStateMigrated(socket: string, stateDir: string): Promise<boolean> {
+  if (assertKnownFormat(stateDir)?.number === FORMAT.number) return true
+  // An agent can't record the format on a full disk.
+  const signal = AbortSignal.timeout(AGENT_RESPONSE_TIMEOUT_MS)
+  const agent = await apiRequest(socket, 'GET /v1/version', {}, signal).catch(() => undefined)
+  return agent?.version === VERSION
 }
 
 function fetchHostReport(

@@ -62,7 +62,7 @@ const NAMED_PORTS_MAX = 20
  * The contents of `firewall.json`. The file is written even while the firewall is disabled, so that an
  * agent that is restarted with the firewall enabled already knows which members to allow.
  */
-const Saved = z.object({
+export const Saved = z.object({
   mayHaveTable: z.boolean(),
   members: z.array(
     z.object({

@@ -33,7 +33,7 @@ import {
 } from '../../../base/tools/index.ts'
 import { toFullName } from '../../../cluster/tags/tags.ts'
 import { DATA_DIR, isBindMount, isWithin, normalizePath } from '../mounts.ts'
-import { type Identity, Records, type VolumeRecord } from '../schema.ts'
+import { DELETED, type Identity, Records, type VolumeRecord } from '../schema.ts'
 import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
 import { sanitizeImportedFiles, hasFiles, measureMissingSpace } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
@@ -79,7 +79,6 @@ export class VolumeLostError extends MusterError {
 }
 
 const DockerVolumes = z.object({ Volumes: z.array(InspectedVolume).nullish() })
-const DELETED: Identity = { born: 'deleted', inode: '' }
 /**
  * The setgid bit makes new files belong to the group of the application's user. Without it, they would
  * belong to the group of the process that wrote them, which is different for each writable layer.
@@ -129,7 +128,7 @@ export class Volumes {
   async inspect(name: string): Promise<VolumeState> {
     const record = this.readRecords().volumes.find(each => each.name === name)
     const { directory, identity } = await this.#locate(name)
-    const isReplaced = record !== undefined && !isSameDirectory(record.identity, identity)
+    const isReplaced = record !== undefined && !isSameDirectory(record.identity ?? identity, identity)
     const isEmptied = record?.hadData && directory !== undefined && !(await hasFiles(directory))
     return {
       name,
@@ -155,6 +154,7 @@ export class Volumes {
    * still counts as lost after this call.
    */
   async create(name: string): Promise<void> {
+    await this.#identify(name)
     const source = this.resolveMountSource(name)
     if (name === DATA_DIR) this.createDataDir()
     else if (isBindMount(source)) {
@@ -189,6 +189,15 @@ export class Volumes {
     }))
   }
 
+  /**
+   * Adds the identity of its directory to each record that lacks one. Never throws, because a volume
+   * that can't be inspected now is identified when it is next opened.
+   */
+  async identifyDirectories(): Promise<void> {
+    const records = await Promise.try(() => this.readRecords().volumes).catch(() => [])
+    await Promise.allSettled(records.map(({ name }) => this.#identify(name)))
+  }
+
   /** Creates the directory of `DATA_DIR` if it is missing, without recording it as a volume. */
   createDataDir(): void {
     const path = this.resolveMountSource(DATA_DIR)
@@ -209,6 +218,7 @@ export class Volumes {
       throw new Error(
         `Muster was interrupted while replacing the data in the volume ${name}. Run muster deploy`,
       )
+    await this.#identify(name)
     const state = await this.inspect(name)
     if (state.isLost) throw new VolumeLostError(name)
     if (state.record !== undefined) return state
@@ -298,6 +308,27 @@ export class Volumes {
     return await measureMissingSpace(directory, path)
   }
 
+  /**
+   * Returns the path that a volume's directory has or would have, to find what is stored next to it.
+   * Returns undefined if Docker doesn't have the volume, or if another volume driver manages it.
+   */
+  async findPath(name: string): Promise<string | undefined> {
+    const { path } = await this.#locate(name)
+    return path && realPath(path)
+  }
+
+  /**
+   * Lists the directories on a volume's disk in which its snapshots can be kept, best first. For a
+   * Docker volume, that is Docker's root directory, because `docker volume prune` would delete a
+   * directory next to the volume's data.
+   * @param path the path of the volume's directory
+   */
+  listSnapshotPlaces(name: string, path: string): string[] {
+    const isInDocker = name !== DATA_DIR && !isBindMount(name)
+    const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
+    return [...dockerRoot, `${path}.muster-snapshots`]
+  }
+
   /** Returns the path of a volume's directory, for display only. */
   describeLocation({ directory }: VolumeState): string | undefined {
     return directory && revealPath(directory)
@@ -366,7 +397,18 @@ export class Volumes {
     return account
   }
 
-  async #locate(name: string): Promise<{ directory?: AppDirectory; identity?: Identity }> {
+  async #identify(name: string): Promise<void> {
+    if (!this.readRecords().volumes.some(each => each.name === name && !each.identity)) return
+    const { identity } = await this.#locate(name)
+    const { isLost } = await this.inspect(name)
+    // The disk of a bind mount may not be mounted yet, so wait until its files are there.
+    if (isLost && isBindMount(name)) return
+    await this.updateRecord(name, record => ({ identity: record.identity ?? identity ?? DELETED }))
+  }
+
+  async #locate(
+    name: string,
+  ): Promise<{ path?: string; directory?: AppDirectory; identity?: Identity }> {
     let path = this.resolveMountSource(name)
     if (!isBindMount(path)) {
       const volume = await this.docker
@@ -378,14 +420,14 @@ export class Volumes {
       path = volume.Mountpoint
     }
     const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
-    if (stats === undefined) return {}
+    if (stats === undefined) return { path }
     // If the mount is a single file, give it a constant identity. An editor may save the file by
     // replacing it, which must not make the volume count as lost.
     if (!stats.isDirectory()) return { identity: { born: 'file', inode: '' } }
     // Remember the inode of a bind mount, because an application may control its parent directory and
     // could replace the path with a symlink.
     const inode = isBindMount(name) ? `${stats.dev}:${stats.ino}` : ''
-    return { directory: new AppDirectory(realpathSync(path), inode), identity: toIdentity(stats) }
+    return { path, directory: new AppDirectory(realpathSync(path), inode), identity: toIdentity(stats) }
   }
 }
 
@@ -425,8 +467,8 @@ export function readDirectoryIdentity(path: string): Identity | undefined {
  * known, because inode numbers are unreliable: ext4 reuses the inode of a directory that was just
  * deleted, and overlayfs changes inodes with every mount.
  */
-export function isSameDirectory(recorded: Identity, found: Identity | undefined): boolean {
-  if (found === undefined) return false
+export function isSameDirectory(recorded: Identity | undefined, found: Identity | undefined): boolean {
+  if (recorded === undefined || found === undefined) return false
   const hasTimes = recorded.born !== '0' && found.born !== '0'
   return hasTimes ? recorded.born === found.born : recorded.inode === found.inode
 }

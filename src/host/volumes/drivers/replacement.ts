@@ -11,7 +11,6 @@
  * commits on different hosts.
  */
 import { chmodSync, existsSync, mkdirSync, statSync } from 'node:fs'
-import { dirname } from 'node:path'
 import { assert, run } from '../../../base/tools/index.ts'
 import { DATA_DIR, isBindMount } from '../mounts.ts'
 import type { DirectorySnapshot, PendingCommit, Reason, VolumeImage, VolumeRecord } from '../schema.ts'
@@ -251,15 +250,10 @@ export class Replacement {
    */
   async #removeStagingDirectory(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
     if (!existsSync(path + STAGING_SUFFIX)) return undefined
-    // If the old contents are on another disk than Muster's snapshots, they stay on that disk. For a
-    // Docker volume, prefer Docker's root directory to a directory next to the volume's data, which
-    // `docker volume prune` would delete.
-    const isInDocker = volume !== DATA_DIR && !isBindMount(volume)
-    const dockerRoot = isInDocker ? [`${dirname(dirname(dirname(path)))}/muster-snapshots`] : []
-    const elsewhere = [...dockerRoot, `${path}.muster-snapshots`]
+    // If the old contents are on another disk than Muster's snapshots, they stay on that disk.
     const snapshot = await this.#volumes.snapshots.addByMoving(
       `${path}${STAGING_SUFFIX}/replaced`,
-      elsewhere,
+      this.#volumes.listSnapshotPlaces(volume, path),
     )
     await renameOrDelete({ delete: new AppDirectory(path + STAGING_SUFFIX) })
     return snapshot

@@ -16,6 +16,7 @@ import {
 } from 'node:fs'
 import { dirname } from 'node:path'
 import {
+  FORMAT,
   hasCode,
   readProcessStat,
   run,
@@ -27,7 +28,7 @@ import { AppDirectory, revealPath } from './app-directory.ts'
 import { hasFiles, measureDirectoryUsage } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 
-export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'atMs' | 'bytes'>
+export type SnapshotDescription = Omit<DirectorySnapshot, 'id' | 'format' | 'atMs' | 'bytes'>
 
 /** A directory that is deleted when this object is disposed of. */
 export interface TemporaryDirectory extends AsyncDisposable {
@@ -49,7 +50,7 @@ export class DirectorySnapshots {
   list(): DirectorySnapshot[] {
     return listDirectory(`${this.#root}/snapshots`)
       .flatMap(id => readSnapshot(this.#pathOf(id)) ?? [])
-      .sort((a, b) => b.generation - a.generation || b.sequence - a.sequence)
+      .sort((a, b) => b.generation - a.generation || b.sequence - a.sequence || b.atMs - a.atMs)
   }
 
   filesOf({ id }: DirectorySnapshot): AppDirectory {
@@ -180,7 +181,8 @@ export async function writeSnapshotMetadata(
   path: string,
   description: SnapshotDescription,
 ): Promise<void> {
-  const snapshot = { ...description, id: randomBytes(32).toString('hex'), atMs: Date.now(), bytes: 0 }
+  const id = randomBytes(32).toString('hex')
+  const snapshot = { ...description, id, format: FORMAT.number, atMs: Date.now(), bytes: 0 }
   await writeFileAtomic(`${path}/snapshot.json`, JSON.stringify(snapshot))
 }
 

@@ -5,6 +5,7 @@
 import { existsSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { hasCode, messageOf } from '../../../base/tools/index.ts'
 import { type ReleaseSet, readOldAndNextReleases } from '../release-set.ts'
+import { parseStoredRelease } from '../stored-release.ts'
 import { NO_VOLUMES, addDeployToVolumeTable } from '../volume-usage.ts'
 import {
   APPLICATION_NAME,
@@ -12,7 +13,7 @@ import {
   applicationPaths,
   PublicIps,
   publicIpsPath,
-  Release,
+  type Release,
   SavedApplication,
   VolumeTable,
   workersMarkerPath,
@@ -40,14 +41,14 @@ export function readSavedApplication(stateDir: string, application: string): Sav
  */
 export function readRelease(stateDir: string, application: string, id: string): Release {
   const path = applicationPaths(stateDir, application).release(id)
-  const release = readJson(path, Release)
+  const release = readJson(path, { parse: parseStoredRelease })
   if (release === undefined) throw new Error(`${path} is missing`)
   return release
 }
 
 /**
  * Reads an application's saved state, or returns an empty state if the file is damaged. The application
- * then waits for its next deploy, and loading the configuration produces a warning.
+ * then waits for its next deploy, and the agent raises an alert.
  */
 export function readSavedApplicationOrEmpty(stateDir: string, name: string): SavedApplication {
   try {
@@ -79,14 +80,31 @@ export function readReleaseIfAny(
  */
 export function readRunningRelease(stateDir: string, application: string): Release | undefined {
   try {
-    const saved = readSavedApplication(stateDir, application)
-    const complete = saved.complete[0]?.release
-    return complete
-      ? readOldAndNextReleases({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
-      : undefined
+    return requireRunningRelease(stateDir, application)
   } catch {
     return undefined
   }
+}
+
+/**
+ * Returns why the files that say what an application runs can't be read, or undefined if they can.
+ * Until they can, nobody knows which of its volumes the application needs.
+ */
+export function findReadProblem(stateDir: string, application: string): string | undefined {
+  try {
+    requireRunningRelease(stateDir, application)
+    return undefined
+  } catch (failure) {
+    return messageOf(failure)
+  }
+}
+
+function requireRunningRelease(stateDir: string, application: string): Release | undefined {
+  const saved = readSavedApplication(stateDir, application)
+  const complete = saved.complete[0]?.release
+  return complete
+    ? readOldAndNextReleases({ ...saved, complete }, id => readRelease(stateDir, application, id)).old
+    : undefined
 }
 
 /**

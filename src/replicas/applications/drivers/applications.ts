@@ -21,6 +21,7 @@ import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { Application, type DeployId, type LeaseRequest } from '../application.ts'
 import { type Topology, computeTopology } from '../topology.ts'
 import {
+  findReadProblem,
   listApplications,
   isDeployFenced,
   setWorkersMarker,
@@ -66,6 +67,9 @@ interface ApplicationsDeps {
 type Apply = (application: string, releaseSet: ReleaseSet | undefined, user: string) => Promise<void>
 
 const PASS_MS = 1_000
+const READ_CHECK_MS = 60_000
+
+export const CompleteDeploy = z.object({ number: z.int().min(1), release: Id })
 
 /** The table in the shared state that holds the last completed deploy of each application. */
 export class CompleteReleases {
@@ -73,7 +77,7 @@ export class CompleteReleases {
   readonly #clock: Clock
 
   constructor(deps: { readonly state: SharedState; readonly clock: Clock }) {
-    this.#table = deps.state.table('release', z.object({ number: z.int().min(1), release: Id }))
+    this.#table = deps.state.table('release', CompleteDeploy)
     this.#clock = deps.clock
   }
 
@@ -126,6 +130,9 @@ export class Applications {
   readonly #changes: Listeners
   /** The applications whose previous releases may have left processes behind. */
   readonly #switched = new Set<string>()
+  /** Why each application's release can't be read. */
+  readonly #readProblems = new Map<string, string>()
+  #nextReadCheckMs = 0
   #apply: Apply = () => Promise.reject(new Error('the agent is starting'))
 
   constructor(deps: ApplicationsDeps) {
@@ -145,6 +152,7 @@ export class Applications {
     const runPasses = async () => {
       // Errors can be ignored here, because each application reports its error as an alert.
       if (!signal.aborted) await Promise.allSettled([...this.#all.values()].map(each => each.runPass()))
+      if (!signal.aborted) this.#updateReadProblems()
       if (!signal.aborted) for (const name of this.#switched) this.#killLeftovers(name)
       for (const {
         name,
@@ -220,6 +228,9 @@ export class Applications {
   alerts(): ApplicationAlert[] {
     return this.reports().flatMap(
       ({ name: application, complete, problem, isOutdated, isFenced }): ApplicationAlert | [] => {
+        const unreadable = this.#readProblems.get(application)
+        if (unreadable !== undefined)
+          return { code: 'release-unreadable', application, problem: unreadable } as const
         if (problem !== undefined) return { code: 'release-not-applied', application, problem } as const
         if (isFenced)
           return {
@@ -337,7 +348,7 @@ export class Applications {
       keepsDatabases: this.findOffer(name, request.number)?.keepsDatabases,
     }
     const { old, next } = readOldAndNextReleases(
-      { ...saved, complete: saved.complete[0]?.release, tried },
+      { ...saved, complete: application.releaseToReplace, tried },
       id => this.#readRelease(name, id),
     )
     const replicasOf = (service: string) =>
@@ -370,6 +381,21 @@ export class Applications {
     } catch (failure) {
       const fields = { application: name, reason: messageOf(failure) }
       log.warn(fields, 'cannot stop the processes that a previous release left behind')
+    }
+  }
+
+  /**
+   * Reads the applications' releases again. A running application doesn't need its files, so damage to
+   * them would otherwise go unnoticed until the agent's next start.
+   */
+  #updateReadProblems(): void {
+    const { clock, stateDir } = this.#deps
+    const isDue = clock.nowMs() >= this.#nextReadCheckMs
+    if (isDue) this.#nextReadCheckMs = clock.nowMs() + READ_CHECK_MS
+    for (const name of (isDue ? this.#all : this.#readProblems).keys()) {
+      const problem = findReadProblem(stateDir, name)
+      if (problem === undefined) this.#readProblems.delete(name)
+      else this.#readProblems.set(name, problem)
     }
   }
 
@@ -413,6 +439,7 @@ export class Applications {
           saved,
           this.#inCluster.get(name)?.number ?? 0,
         ),
+      isReadable: () => findReadProblem(stateDir, name) === undefined,
       save: saved => file.write(saved),
       apply: async (releaseSet, user) => {
         await this.#apply(name, releaseSet, user)

@@ -11,6 +11,7 @@ import { measureDirectoryUsage } from '../../../host/volumes/index.ts'
 import type { StoredVolume, VolumeList } from '../responses.ts'
 import { createApplicationStorage } from './application-storage.ts'
 import {
+  findReadProblem,
   listApplications,
   readReleaseIfAny,
   readRunningRelease,
@@ -77,6 +78,7 @@ export class DataReports {
     const reportedVolumes = members.flatMap(
       ({ name, host }) => responses.get(name)?.volumes.map(volume => ({ ...volume, host })) ?? [],
     )
+    const withoutUsers = findReadProblem(stateDir, application) === undefined ? 'unused' : 'unknown'
     const isRunning = readRunningRelease(stateDir, application)?.origin !== undefined
     const remembered = table.volumes
       .filter(({ ip }) => !members.some(member => member.ip === ip && responses.has(member.name)))
@@ -87,7 +89,7 @@ export class DataReports {
           host: labelOf(ip) ?? host,
           generation,
           usedBy,
-          state: usedBy.length > 0 ? 'used' : 'unused',
+          state: usedBy.length > 0 ? 'used' : withoutUsers,
         } as const
       })
     const silent = [...members.filter(({ name }) => !responses.has(name)), ...remembered]

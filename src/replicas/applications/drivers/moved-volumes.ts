@@ -5,19 +5,20 @@
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
-import type { SavedApplication } from '../schema.ts'
+import type { SavedApplication, Volume } from '../schema.ts'
 import { readVolumes } from './application-files.ts'
 
+const Places = z.array(z.object({ name: z.string(), ip: z.string().optional() })).default([])
 /**
  * One application's entry. `only` lists the volumes that the deploy uses on exactly one host, each with
- * that host's IP address.
+ * that host's IP address. `left` lists the hosts that a volume has most recently moved away from. An
+ * agent reads and writes at least one of the two lists, depending on its version, and a host that
+ * missed a deploy has usually missed an upgrade too.
  */
-const Moved = z.object({
-  deploy: z.int(),
-  only: z.array(z.object({ name: z.string(), ip: z.string().optional() })),
-})
-/** The maximum number of volumes that fit into one entry of the shared state. */
+export const Moved = z.object({ deploy: z.int(), only: Places, left: Places })
+/** The maximum lengths of the two lists, so that they fit into one entry of the shared state. */
 const VOLUMES_MAX = 8
+const LEFT_MAX = 3
 
 export class MovedVolumes {
   readonly #table: Table<z.output<typeof Moved>>
@@ -40,10 +41,17 @@ export class MovedVolumes {
    */
   async announce(application: string, deploy: number): Promise<void> {
     const cached = this.#localEntries.get(application)
-    const entry =
-      cached?.deploy === deploy ? cached : { deploy, only: this.#readVolumeLocations(application) }
-    this.#localEntries.set(application, entry)
-    if (entry.only.length > 0 && !isDeepStrictEqual(entry, this.#table.get(application)?.value))
+    const own =
+      cached?.deploy === deploy ? cached : { deploy, ...this.#readVolumeLocations(application) }
+    this.#localEntries.set(application, own)
+    const shared = this.#table.get(application)?.value
+    // Hosts remember different earlier locations, so add to that list instead of replacing it.
+    const earlier = shared?.deploy === deploy ? shared.left : []
+    const added = own.left
+      .slice(0, 1)
+      .filter(place => !earlier.some(each => isDeepStrictEqual(each, place)))
+    const entry = { ...own, left: [...earlier, ...added].slice(0, LEFT_MAX) }
+    if (entry.only.length > 0 && !isDeepStrictEqual(entry, shared))
       await this.#table.set(application, entry)
   }
 
@@ -60,7 +68,7 @@ export class MovedVolumes {
     { complete, offers }: SavedApplication,
     inCluster: number,
   ): boolean {
-    const { deploy = 0, only = [] } = this.#table.get(application)?.value ?? {}
+    const { deploy = 0, only = [], left = [] } = this.#table.get(application)?.value ?? {}
     if (
       deploy > inCluster ||
       deploy <= (complete[0]?.number ?? 0) ||
@@ -72,23 +80,28 @@ export class MovedVolumes {
       localVolume =>
         localVolume.deploy === table.deploy &&
         localVolume.ip === ip &&
-        only.some(other => other.name === localVolume.name && other.ip !== ip),
+        (only.some(other => other.name === localVolume.name && other.ip !== ip) ||
+          left.some(place => place.name === localVolume.name && place.ip === ip)),
     )
   }
 
   /**
    * Lists up to `VOLUMES_MAX` volumes that are in use on exactly one host. Higher generations come
-   * first, so that volumes that have moved take priority.
+   * first, so that volumes that have moved take priority. Also lists the hosts that they moved from.
    */
   #readVolumeLocations(application: string) {
     const { volumes, deploy } = readVolumes(this.#stateDir, application)
     const used = volumes.filter(volume => volume.deploy === deploy)
-    return used
+    const only = used
       .filter(
         volume => volume.ip && used.every(other => other === volume || other.name !== volume.name),
       )
       .sort((a, b) => b.generation - a.generation || (a.name < b.name ? -1 : 1))
       .slice(0, VOLUMES_MAX)
-      .map(({ name, ip }) => ({ name, ip }))
+    const left = volumes.filter(
+      old => old.ip && only.some(({ name, ip }) => name === old.name && ip !== old.ip),
+    )
+    const toPlace = ({ name, ip }: Volume) => ({ name, ip })
+    return { only: only.map(toPlace), left: left.map(toPlace) }
   }
 }

@@ -11,7 +11,7 @@ import {
 import type { StoredVolume } from '../responses.ts'
 import type { Release } from '../schema.ts'
 import type { ApplicationStorage } from './application-storage.ts'
-import { readRunningRelease, readVolumes } from './application-files.ts'
+import { findReadProblem, readRunningRelease, readVolumes } from './application-files.ts'
 
 /**
  * Lists the application's volumes on this host, including any that aren't in the volume table. Doesn't
@@ -23,6 +23,7 @@ export async function findStoredVolumes(storage: ApplicationStorage, ip: string,
   const { stateDir, application, volumes } = storage
   const tableVolumes = readVolumes(stateDir, application).volumes.filter(volume => volume.ip === ip)
   const running = readRunningRelease(stateDir, application)
+  const withoutUsers = findReadProblem(stateDir, application) === undefined ? 'unused' : 'unknown'
   const inDocker = await volumes.listInDocker(signal).catch(() => undefined)
   const names = new Set([...tableVolumes.map(({ name }) => name), ...(inDocker ?? []), DATA_DIR])
   const stored: (StoredVolume & { readonly directory: AppDirectory | undefined })[] = []
@@ -37,7 +38,7 @@ export async function findStoredVolumes(storage: ApplicationStorage, ip: string,
     if (!hasData && generation === undefined) continue
     const usedBy = listServicesUsingVolume(volume, running)
     if (usedBy.length > 0) stored.push({ ...volume, usedBy, state: state?.isLost ? 'lost' : 'used' })
-    else if (hasData) stored.push({ ...volume, usedBy, state: 'unused' })
+    else if (hasData) stored.push({ ...volume, usedBy, state: withoutUsers })
   }
   return stored
 }

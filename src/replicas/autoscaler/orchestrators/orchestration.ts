@@ -32,7 +32,7 @@ import type { Orchestrator } from './orchestrator.ts'
 import { PoolCalls } from './pool-calls.ts'
 
 /** The last desired replica count of each pool. */
-const SavedReplicaCounts = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
+export const SavedReplicaCounts = z.record(z.string(), z.int().min(0).max(REPLICAS_MAX))
 
 interface OrchestrationDeps {
   readonly clock: Clock

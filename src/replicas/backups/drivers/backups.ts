@@ -4,7 +4,6 @@
  */
 import { timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
-import * as z from 'zod'
 import {
   alertText,
   type AlertType,
@@ -32,7 +31,7 @@ import type { Release, Volume } from '../../applications/schema.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { originalIdOf, shortIdOf } from '../listing.ts'
 import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isTaskDue, isBackupLate, SKEW_MS_MAX } from '../rules.ts'
-import { type BackupSettings, Snapshot } from '../schema.ts'
+import { type BackupSettings, CopyTimes, type Snapshot } from '../schema.ts'
 import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
 import { DataWatch } from './data-watch.ts'
 import { readPiece, derivePullToken } from './pull.ts'
@@ -123,7 +122,7 @@ export class Backups {
 
   constructor(deps: BackupsDeps, scope: Scope) {
     this.#deps = deps
-    this.#times = deps.state.table('backup', z.record(z.string(), Snapshot.shape.atMs))
+    this.#times = deps.state.table('backup', CopyTimes)
     this.#startedAtMs = deps.clock.nowMs()
     scope.defer(() => this.stop())
     scope.run(signal => poll(async () => this.#pass(), { pauseMs: PASS_MS, clock: deps.clock, signal }))

@@ -4,6 +4,7 @@
  */
 import * as z from 'zod'
 import {
+  FORMAT,
   hideKnownSecrets,
   OOM_SCORES,
   ProgramError,
@@ -12,6 +13,7 @@ import {
   buildOomScorePrefix,
 } from '../../../base/tools/index.ts'
 import { AppDirectory, type Confinement, runConfined } from '../../../host/volumes/index.ts'
+import { OLDER_SNAPSHOT_TAGS } from '../../migrations/index.ts'
 import { byNewest } from '../listing.ts'
 import { type Location, Snapshot } from '../schema.ts'
 
@@ -108,7 +110,8 @@ export function buildSnapshotOptions(
   application: string,
   { volume, ip, generation, sequence, method, bytes, atMs }: Omit<Snapshot, 'id'>,
 ): string[] {
-  const tags = Object.entries({ application, volume, ip, generation, sequence, method, bytes })
+  const format = FORMAT.number
+  const tags = Object.entries({ format, application, volume, ip, generation, sequence, method, bytes })
   return [
     `--host=${application}/${volume}@${ip}`, // restic uses the host name to find the parent snapshot.
     `--time=${new Date(atMs).toISOString().slice(0, 19).replace('T', ' ')}`,
@@ -135,8 +138,11 @@ export async function listSnapshots(
       const { volume, ip, method, ...numbers } = Object.fromEntries(new URLSearchParams(tags.join('&')))
       const atMs = Date.parse(time)
       const snapshot = {
+        ...OLDER_SNAPSHOT_TAGS,
         ...Object.fromEntries(
-          ['generation', 'sequence', 'bytes'].map(key => [key, Number(numbers[key] ?? 0)]),
+          ['format', 'generation', 'sequence', 'bytes'].flatMap(key =>
+            key in numbers ? [[key, Number(numbers[key])]] : [],
+          ),
         ),
         id,
         original,
@@ -149,7 +155,7 @@ export async function listSnapshots(
       }
       return Snapshot.safeParse(snapshot).data ?? []
     })
-    .sort((a, b) => byNewest(a, b) || b.atMs - a.atMs)
+    .sort(byNewest)
 }
 
 /**

@@ -4,13 +4,14 @@
  * reads.
  */
 import { mkdtemp, rm } from 'node:fs/promises'
-import { streamOutput } from '../../../base/tools/index.ts'
+import { BASH, streamOutput } from '../../../base/tools/index.ts'
 import {
   sanitizeImportedFiles,
   type AppDirectory,
   runConfined,
   type Volumes,
 } from '../../../host/volumes/index.ts'
+import { CONVERT_SNAPSHOT_LAYOUT } from '../../migrations/index.ts'
 import type { Location } from '../schema.ts'
 import type { Repository } from './repository.ts'
 import { RESTIC, runResticConfined, runRestic } from './restic.ts'
@@ -23,10 +24,12 @@ import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /**
  * A script that adds the sparse files and SQLite databases that `copy-special-files.sh` stored
- * separately. The databases are copied instead of moved, because they are on a different mount.
+ * separately. The databases are copied instead of moved, because they are on a different mount. Their
+ * directories are already in `/files`, and must keep their owners and modes.
  */
-const ADD_COPIES = `cd /copies && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
-  cd sqlite && find . -type f -exec cp -a --parents --no-preserve=links --remove-destination -t /files {} +`
+const ADD_COPIES = `cd copies && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
+  cd sqlite && find . -type f -print0 | tar --create --null --no-recursion -T - --hard-dereference --numeric-owner --xattrs |
+  tar --extract -C /files --numeric-owner --xattrs --same-owner --same-permissions`
 
 /**
  * Streams the SQL from a snapshot that contains a database dump.
@@ -50,17 +53,16 @@ export async function restoreFiles(
 ): Promise<void> {
   await using fetched = offsite && (await fetchSnapshot(repository, offsite, id, signal))
   await using target = await volumes.snapshots.createTemporaryDirectory()
-  await using copies = await volumes.snapshots.createTemporaryDirectory()
   const restore = [...RESTIC, 'restore', '--no-lock', '--target=/tmp', fetched ? 'latest' : id]
   await runResticConfined(fetched?.location ?? repository.location, restore, {
     temporary: target.directory,
-    write: { '/tmp/files': files, '/tmp/copies': copies.directory },
+    write: { '/tmp/files': files },
     capabilities: RESTORE_CAPABILITIES,
     signal,
   })
-  await runConfined(['sh', '-c', ADD_COPIES], {
-    read: { '/copies': copies.directory },
-    write: { '/files': files },
+  const script = `cd /snapshot && ${CONVERT_SNAPSHOT_LAYOUT} && ${ADD_COPIES}`
+  await runConfined([...BASH, '-o', 'pipefail', '-c', script], {
+    write: { '/snapshot': target.directory, '/files': files },
     failure: 'cannot restore the databases and sparse files:',
     signal,
   })

@@ -1,5 +1,5 @@
 /** Defines the backup tasks that this host runs for one application. */
-import { type Clock, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
+import { type Clock, FORMAT, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
 import { supportsSqlDump } from '../../../host/volumes/index.ts'
 import type { Engine } from '../../../host/volumes/schema.ts'
@@ -180,6 +180,7 @@ export class Tasks {
         !isBackupLate(latest.untilMs, resolveBackupIntervalMs(method, settings), last, nowMs))
     const { name, generation } = volume
     const snapshot = {
+      format: FORMAT.number,
       volume: name,
       ip,
       generation,
