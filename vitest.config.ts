@@ -46,7 +46,7 @@ export default defineConfig({
     tags: [
       { name: 'system', description: 'A test beside the code that runs in `npm run test:system`.' },
       { name: 'slow', description: 'Runs in `npm run test:slow`.', timeout: 900_000 },
-      ...['root', 'haproxy', 'serf'].map(name => ({
+      ...['root', 'haproxy', 'serf', 'restic'].map(name => ({
         name,
         description: `Without ${name}, \`npm test\` leaves this test out.`,
       })),

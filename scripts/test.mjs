@@ -20,6 +20,7 @@ const NEEDS = {
   root: '[ "$(id -u)" = 0 ] && unshare -mnpf --mount-proc true',
   haproxy: 'command -v haproxy',
   serf: 'command -v serf',
+  restic: 'command -v restic',
 }
 
 const [suite, ...words] = process.argv.slice(2)

@@ -79,14 +79,15 @@ function isWrongType(issue: Issue): boolean {
 }
 
 /**
- * Maps keys that users may know from other tools to Muster's names for the same settings. These keys
- * are spelled too differently for the "did you mean" search to find them. For example, `release` comes
- * from Procfiles and `replicas` from Compose.
+ * Maps keys that users may know from other tools or versions to Muster's names for the same settings.
+ * These keys are spelled too differently for the "did you mean" search to find them. For example,
+ * `release` comes from Procfiles and `replicas` from Compose.
  */
 const SYNONYMS = new Map([
   ['release', 'pre_deploy'],
   ['release_timeout', 'pre_deploy_timeout'],
   ['replicas', 'scale'],
+  ['visitor_limits', 'client_limits'],
 ])
 
 function describeUnknownKey(key: string, path: Path, source: SourceWithSchema): ConfigProblem {

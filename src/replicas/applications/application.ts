@@ -195,7 +195,7 @@ export class Application {
    * deploy, this host switches to its release.
    * @throws RefusedError if a newer or conflicting deploy exists, or if the deploy's number is too far
    *   in the future
-   * @throws any error from `runPass`
+   * @throws any error from switching to the deploy's release
    */
   recordOffer(deploy: Deploy): Promise<void> {
     return this.#queue.run(async () => {
@@ -213,7 +213,10 @@ export class Application {
         )
       const others = offers.filter(({ number }) => number !== deploy.number)
       await this.#save({ offers: [deploy, ...others].slice(0, OFFERS_MAX) })
-      await this.#pass()
+      // Unless the host switches to this deploy now, an error concerns the release that it will replace.
+      await this.#pass().catch(failure => {
+        if (this.#deps.completeInCluster()?.number === deploy.number) throw failure
+      })
     })
   }
 

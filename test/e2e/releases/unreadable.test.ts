@@ -45,7 +45,7 @@ const DAMAGES = [
 test('an unusable release raises an alert, keeps its data, leaves other applications running, and is replaced by a deploy', async () => {
   await using fleet = await DeployTier.open([1])
   fleet.configure('shop', [1], web(fleet, { domains: '*' }))
-  fleet.configure('wiki', [1], web(fleet, { domains: 'http://wiki.example.org', data: true }), {
+  fleet.configure('wiki', [1], web(fleet, { pool: 'web', data: true }), {
     backup: { exclude: 'DATA_DIR' },
   })
   for (const name of ['shop', 'wiki']) {

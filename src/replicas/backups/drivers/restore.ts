@@ -60,7 +60,7 @@ export async function restoreFiles(
     capabilities: RESTORE_CAPABILITIES,
     signal,
   })
-  const script = `cd /snapshot && ${CONVERT_SNAPSHOT_LAYOUT} && ${ADD_COPIES}`
+  const script = ['cd /snapshot', CONVERT_SNAPSHOT_LAYOUT, ADD_COPIES].join(' && ')
   await runConfined([...BASH, '-o', 'pipefail', '-c', script], {
     write: { '/snapshot': target.directory, '/files': files },
     failure: 'cannot restore the databases and sparse files:',
