@@ -94,7 +94,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const docker = await createDockerProvider(node, containers)
   const providers = await startProviders(node, [docker])
   const maintenance = setUpMaintenanceMode(node)
-  const balancer = await startBalancer(node, { dashboard, docker, providers, maintenance })
+  const balancer = await startBalancer(node, { dashboard, docker, providers, maintenance, tags })
   const { balancing } = balancer
   const stickTables = await shareStickTables(node, balancing)
   const applications = openApplications(node)

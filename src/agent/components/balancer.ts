@@ -1,8 +1,9 @@
 import type { Certificates } from '../../balancer/acme/index.ts'
 import type { CertificateMessage } from '../../balancer/acme/sentences.ts'
 import { componentLog } from '../../base/tools/index.ts'
-import type { Maintenance } from '../../balancer/drain/index.ts'
+import { type Maintenance, toListensEntries } from '../../balancer/drain/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
+import type { NodeTags } from '../../host/announce/index.ts'
 import { assertBalancerCanStart, loadTemplateText } from '../balancer/balancer-config.ts'
 import { type BalancerWiring, startBalancing } from '../balancer/balancer-wiring.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
@@ -37,17 +38,24 @@ export async function startBalancer(
     docker: DockerProvider
     providers: Providers | undefined
     maintenance: Maintenance
+    tags: NodeTags
   },
 ): Promise<BalancerParts> {
   const { config, clock, serf, scope, signal, components } = node
-  const { dashboard, docker, providers, maintenance } = parts
+  const { dashboard, docker, providers, maintenance, tags } = parts
   const active = config.balancer && (await loadTemplateText({ settings: config.balancer }))
   const certificates = active && (await startCertificates(config, active.settings, node, scope))
   const balancing =
     active &&
     providers &&
     (await startBalancing(config, active, { ...node, docker, providers, maintenance }, scope, signal))
-  if (balancing !== undefined) await dashboard.listenForHaproxy()
+  if (balancing !== undefined) {
+    const announce = () =>
+      tags.setEntries('listens', toListensEntries(Object.values(balancing.settings().frontends)))
+    scope.defer(balancing.onSettingsChange(announce))
+    announce()
+    await dashboard.listenForHaproxy()
+  }
   await balancing?.counts.start(scope)
   await balancing?.metrics.start(scope)
   const reportDeps = {

@@ -489,6 +489,7 @@ export class HostServices {
         clock,
         instances,
         alert,
+        listUnattended: () => this.#leavingServices.unattended.list(),
         course: this.#leavingServices.progressByService.get(name),
         isTried: this.#deps.applications.isTesting(service),
       })

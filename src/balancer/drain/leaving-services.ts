@@ -1,3 +1,4 @@
+import { isDeepStrictEqual } from 'node:util'
 import {
   type Address,
   backoffMs,
@@ -38,6 +39,7 @@ import {
 import { describeTransfers, type DrainAlert, toSentence } from './sentences.ts'
 import { type ServiceUse, waitUntilUnused, withStickySessions } from './service-drain.ts'
 import { waitForTraefik } from './traefik.ts'
+import { UnattendedBalancers } from './unattended-balancers.ts'
 
 /** The longest time to wait for the last requests after the service is out of rotation. */
 const OUT_MS = 5_000
@@ -129,53 +131,71 @@ export class LeavingServices implements Drainer {
   /** Maps each service's name to the reason why it cannot stop yet. */
   readonly alerts = new Map<string, DrainAlert>()
   readonly progressByService = new Map<string, ServiceDrainProgress>()
+  readonly unattended: UnattendedBalancers
   readonly #deps: LeavingDeps
 
   constructor(deps: LeavingDeps) {
     this.#deps = deps
+    this.unattended = new UnattendedBalancers(deps)
   }
 
   /**
-   * Waits until the disruption budget lets the service stop. The service has to wait if its pool would
-   * have too few servers without it, and another server is expected to return. Only the load balancer
-   * whose name sorts first decides, so that two servers can't get permission from different load
-   * balancers. Never rejects.
+   * Waits until the service may stop. Never rejects. It has to wait in two cases:
+   * - An HAProxy runs without its agent, and so can't be told to use other servers.
+   * - Its pool would have too few servers without it, and another server is expected to return. Only the
+   *   load balancer whose name sorts first decides this, so that two servers can't get permission from
+   *   different load balancers.
    */
   async waitForBudget(
-    { name, instance, endpoint, spec }: ServiceStatus,
+    { name, instance, endpoint, spec, isSurplus }: ServiceStatus,
     signal: AbortSignal,
   ): Promise<void> {
-    const { serf, peers, clock, log, eventLog } = this.#deps
+    const { serf, peers, clock, isRollingBack } = this.#deps
     if (endpoint === undefined || instance === undefined) return
-    if (spec.scale !== undefined) await this.#waitForNewInstance({ name, instance }, signal)
+    if (spec.scale !== undefined && !isSurplus)
+      await this.#waitForNewInstance({ name, instance }, signal)
     const { pool, port } = endpoint
     const request = { phase: 'budget', pool, port, ip: instance.ip ?? serf.local().ip } as const
+    const heard = new Set<string>()
     let unanswered = 0
-    let reported: string | undefined
-    while (!signal.aborted) {
-      const responses = await peers
-        .askBalancers(POOL_CALL, request)
-        .catch(() => new Map<string, PoolResponse>())
-      const deciding = listAliveBalancers(serf)
-        .sort()
-        .filter(name => responses.has(name) || unanswered < BUDGET_TRIES_MAX)
-        .find(name => responses.get(name)?.hasPool !== false)
-      if (deciding === undefined) break
-      const response = responses.get(deciding)
-      if (response === undefined) unanswered++
-      else if (response.awaits === undefined) break
-      const awaited = response?.awaits === serf.local().name ? 'its new instance' : response?.awaits
-      if (awaited !== undefined && awaited !== reported) {
-        reported = awaited
-        const alert = { code: 'budget-waits', service: name, member: awaited } as const
-        this.alerts.set(name, alert)
-        const what = toSentence(alert)
-        log.info({ service: name }, what)
-        eventLog.append({ kind: 'guard', guard: 'min_servers', what, pool })
+    for (let rounds = 1; !signal.aborted; rounds++) {
+      const responses = isSurplus
+        ? new Map<string, PoolResponse>()
+        : await peers.askBalancers(POOL_CALL, request).catch(() => new Map<string, PoolResponse>())
+      for (const balancer of responses.keys()) heard.add(balancer)
+      const silent = await this.unattended.list(balancer => !isSurplus && !heard.has(balancer))
+      if (silent.length > 0 && !isRollingBack(name)) {
+        // A single lost packet is normal.
+        if (rounds >= BUDGET_TRIES_MAX)
+          this.#reportWait({ code: 'haproxy-waits', service: name, silent }, pool)
+      } else {
+        if (isSurplus) break
+        const deciding = listAliveBalancers(serf)
+          .sort()
+          .filter(name => responses.has(name) || unanswered < BUDGET_TRIES_MAX)
+          .find(name => responses.get(name)?.hasPool !== false)
+        if (deciding === undefined) break
+        const response = responses.get(deciding)
+        if (response === undefined) unanswered++
+        else if (response.awaits === undefined) break
+        else {
+          const member = response.awaits === serf.local().name ? 'its new instance' : response.awaits
+          this.#reportWait({ code: 'budget-waits', service: name, member }, pool)
+        }
       }
       await sleep(clock, BUDGET_POLL_MS, signal).catch(() => undefined)
     }
     this.alerts.delete(name)
+  }
+
+  #reportWait(alert: DrainAlert, pool: string): void {
+    const { service } = alert
+    if (isDeepStrictEqual(this.alerts.get(service), alert)) return
+    this.alerts.set(service, alert)
+    const what = toSentence(alert)
+    this.#deps.log.info({ service }, what)
+    const guard = alert.code === 'budget-waits' ? 'min_servers' : 'drain'
+    this.#deps.eventLog.append({ kind: 'guard', guard, what, pool })
   }
 
   /**
@@ -496,9 +516,10 @@ export class LeavingServices implements Drainer {
       // would never let a busy or distant load balancer respond.
       const timeoutMs = backoffMs({ minMs: QUERY_MS, maxMs: RESPONSE_MS }, misses)
       const responses = await peers.askBalancers({ ...SERVICE_CALL, timeoutMs }, request)
-      const balancers = listAliveBalancers(serf)
-      if (balancers.some(balancer => !responses.has(balancer))) misses++
-      return { responses, balancers }
+      const alive = listAliveBalancers(serf)
+      if (alive.some(balancer => !responses.has(balancer))) misses++
+      const unattended = phase === 'drain' ? await this.unattended.list() : []
+      return { responses, balancers: [...new Set([...alive, ...unattended])] }
     }
     const untilMs = clock.nowMs() + waitMs
     // After the `drain` phase, the `out` phase can delay the stop by up to `OUT_MS` more.

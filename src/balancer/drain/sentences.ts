@@ -43,6 +43,8 @@ export type PoolBelowMinimum = Omit<ServerCounts, 'drained'> & {
 export type DrainAlert =
   /** A service cannot stop yet, because the load balancers listed in `silent` don't respond. */
   | { readonly code: 'stop-waits'; readonly service: string; readonly silent: readonly string[] }
+  /** A service stays in rotation, because HAProxy runs without its agent on the hosts in `silent`. */
+  | { readonly code: 'haproxy-waits'; readonly service: string; readonly silent: readonly string[] }
   /**
    * A service cannot stop until the server on `member` is in rotation, because the pool would otherwise
    * have too few servers.
@@ -64,6 +66,13 @@ export const DRAIN_ALERTS: AlertTypes<DrainAlert> = {
     description: ({ service, silent }) =>
       say`${service} is being stopped and is waiting for a response from ${silent}`,
     next: ({ silent }) => ['Check that load balancer', shell`muster why ${silent?.[0]}`],
+  },
+  'haproxy-waits': {
+    ...STOP_WAITS,
+    severity: 'warning',
+    description: ({ service, silent }) =>
+      say`${service} keeps running, because HAProxy on ${silent} may still send requests to it, and the agent there is not responding`,
+    next: ({ silent }) => say`Restart the agent on ${silent}, or stop HAProxy there`,
   },
   'budget-waits': {
     ...STOP_WAITS,

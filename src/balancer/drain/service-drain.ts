@@ -45,14 +45,14 @@ export interface WaitOptions {
   /** The clock time at which to stop waiting. By default, there is no time limit. */
   readonly untilMs?: number
   /**
-   * What to do if a load balancer is alive but doesn't respond. With `wait`, the wait continues even
+   * What to do if a load balancer doesn't respond. With `wait`, the wait continues even
    * after `untilMs`.
    */
   readonly ifSilent?: 'proceed' | 'wait'
   readonly afterQuery?: (use: ServiceUse) => void
 }
 
-/** Sends one query to all load balancers that are alive. */
+/** Sends one query, and also returns the load balancers from which a response is expected. */
 export type QueryBalancers = () => Promise<{
   readonly balancers: readonly string[]
   readonly responses: ReadonlyMap<string, ServiceDrainResponse>

@@ -11,7 +11,10 @@ export function describeRestartOutcome(name: string, outcome: RolloutOutcome): s
   const { state, sentence, why, output, service } = outcome
   if (state === 'done') return `${name}: ${printable(sentence)}`
   if (state === 'stuck') {
-    const hint = why.code === 'budget-waits' ? '. To replace it anyway, run the command again' : ''
+    const hint =
+      why.code === 'budget-waits' || why.code === 'haproxy-waits'
+        ? '. To replace it anyway, run the command again'
+        : ''
     return `${name} is still waiting after a minute: ${printable(sentence)}${hint}`
   }
   const lines = output.map(line => `  ${printableLine(line)}`)

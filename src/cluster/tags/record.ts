@@ -88,6 +88,11 @@ const SECTIONS = {
   /** The servers that this load balancer considers to be down, keyed by `host` or `host:port`. */
   down: z.literal(true),
   /**
+   * Where this load balancer's HAProxy accepts connections, keyed by port. The value is an IP address, or
+   * empty for all of the host's addresses.
+   */
+  listens: z.union([z.literal(''), z.ipv4(), z.ipv6()]),
+  /**
    * Decides which load balancer calls each pool's orchestrator. The load balancer with the lowest
    * `rank` makes the call, and failed calls raise its rank.
    */

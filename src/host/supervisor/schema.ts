@@ -107,7 +107,7 @@ const stop = section({
     .enum(['proceed', 'wait'], 'must be "proceed" or "wait"')
     .default('proceed')
     .describe(
-      "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer responds or is declared failed.",
+      "What to do if a load balancer doesn't answer within `drain`. `proceed` stops the service anyway, and `wait` waits until the load balancer responds or its HAProxy is gone.",
     ),
 })
 

@@ -100,7 +100,7 @@ export interface ForeignListener {
  * aborts.
  */
 export interface Drainer {
-  /** Waits until the service's pool has enough servers without it. */
+  /** Waits until the load balancers can do without the service. */
   waitForBudget(service: ServiceStatus, signal: AbortSignal): Promise<void>
   drain(service: ServiceStatus, signal: AbortSignal): Promise<void>
 }

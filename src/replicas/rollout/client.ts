@@ -58,7 +58,14 @@ const PRE_DEPLOY_POLL_MS = 250
  * new instance, or for missing replicas in the cluster. `silent` means that the host's agent doesn't
  * respond.
  */
-const WAITING = ['budget-waits', 'rollout-entering', 'rollout-placing', 'rollout-waking', 'silent']
+const WAITING = [
+  'budget-waits',
+  'haproxy-waits',
+  'rollout-entering',
+  'rollout-placing',
+  'rollout-waking',
+  'silent',
+]
 
 /**
  * Waits until a service's new instance is in rotation or has failed. The host's agent may restart in

@@ -23,6 +23,8 @@ interface RolloutDeps {
   readonly instances: readonly ServiceStatus[]
   /** Why the outdated instance cannot stop yet. */
   readonly alert: DrainAlert | undefined
+  /** Returns the load balancers whose HAProxy runs without its agent. */
+  readonly listUnattended: () => Promise<readonly string[]>
   readonly course: ServiceDrainProgress | undefined
   /** True if a deploy is testing the service on this host before it switches the other hosts. */
   readonly isTried: boolean
@@ -61,7 +63,10 @@ export async function buildRolloutReport(name: string, deps: RolloutDeps): Promi
       : await buildInRotationReport(successor, deps, report)
   // A deploy must not complete while an old replica still gets requests.
   const isOldInUse = deps.instances.some(old => old.difference !== undefined && old.state === 'ready')
-  if (rotationReport.state !== 'done' || spec.scale === undefined || !isOldInUse) return rotationReport
+  if (rotationReport.state !== 'done' || !isOldInUse) return rotationReport
+  const silent = spec.pool === undefined ? [] : await deps.listUnattended()
+  if (silent.length > 0) return report({ code: 'haproxy-waits', service: name, silent })
+  if (spec.scale === undefined) return rotationReport
   return report(deps.alert?.code === 'budget-waits' ? deps.alert : { code: 'rollout-waits' })
 }
 
@@ -70,7 +75,7 @@ function reportWhatOldInstancesAwait(
   { alert, instances, course }: RolloutDeps,
   report: BuildReport,
 ): RolloutReport {
-  if (alert?.code === 'budget-waits') return report(alert)
+  if (alert !== undefined && alert.code !== 'stop-waits') return report(alert)
   const isStopping = instances.some(({ state }) => state === 'stopping')
   const problem = instances.find(old => old.successorProblem !== undefined)?.successorProblem
   if (problem !== undefined) return report({ code: 'rollout-no-image', problem }, { state: 'failed' })

@@ -15,7 +15,7 @@ import { SERVICE_REASONS, type ServiceMessage } from '../../host/supervisor/sent
 
 /** The current stage of replacing a service's instances. */
 export type Rollout =
-  | Extract<DrainAlert, { readonly code: 'budget-waits' }>
+  | Extract<DrainAlert, { readonly code: 'budget-waits' | 'haproxy-waits' }>
   /**
    * The outdated instance is still running.
    * - `rollout-waits`: it isn't allowed to stop yet.

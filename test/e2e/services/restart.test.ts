@@ -251,3 +251,45 @@ test('plan and apply correctly describe a scaled service that is new, changed or
   expect(await tier.ask(idle, 'restart', 'worker')).not.toContain('stops first')
   expect((await pidsOn(idle)).filter(pid => !workers.includes(pid))).toHaveLength(2)
 })
+
+test('while HAProxy runs without its agent, a restart keeps the only server that it knows, and says why', async () => {
+  await using tier = await Tier.open()
+  const fleet = new Cluster(tier, 1, {})
+  const [host] = fleet.hosts as [TierAgent]
+  await fleet.untilServing(1)
+  await using load = loadOn(tier)
+  await tier.signal('lb', 'STOP')
+  await until(async () => (await host.status()).members.failed === 1)
+
+  fleet.putVersion('v2')
+  const restart = tier.ask(host, 'restart', 'web')
+  restart.catch(() => undefined)
+  await until(() => /web keeps running, because HAProxy on lb may still send/.test(host.process.output))
+  expect(await askMany(tier.site)).toEqual(['host-1-v1'])
+
+  await tier.signal('lb', 'CONT')
+  await restart
+  await eventually(
+    () => fleet.versions(),
+    versions => versions.join() === 'v2',
+  )
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+})
+
+test('a load balancer that is gone with its HAProxy does not hold up a restart', async () => {
+  await using tier = await Tier.open()
+  const fleet = new Cluster(tier, 1, {})
+  const [host] = fleet.hosts as [TierAgent]
+  await fleet.untilServing(1)
+  const [before] = await pidsOn(host)
+  const haproxy = (await fleet.lb.status()).balancer?.haproxy.pid as number
+  await tier.signal('lb', 'KILL')
+  await tier.signal(haproxy, 'TERM')
+  await until(async () => (await host.status()).members.failed === 1)
+
+  await tier.ask(host, 'restart', 'web')
+  await eventually(
+    () => pidsOn(host),
+    pids => pids.length === 1 && pids[0] !== before,
+  )
+})

@@ -332,13 +332,12 @@ export class Service implements ManagedService {
   }
 
   /**
-   * Waits until the pool has enough servers without this instance. The instance keeps receiving traffic
+   * Waits until the load balancers can do without this instance. The instance keeps receiving traffic
    * in the meantime. Never rejects.
    */
   async waitForDisruptionBudget(drainer: Drainer, limit?: AbortSignal): Promise<void> {
     this.#budgetWait?.abort()
-    if (!this.wasReady || this.state !== 'ready' || this.isSurplus || isFailureCause(this.replaceCause))
-      return
+    if (!this.wasReady || this.state !== 'ready' || isFailureCause(this.replaceCause)) return
     const budgetWait = new AbortController()
     this.#budgetWait = budgetWait
     const signals = limit === undefined ? [budgetWait.signal] : [budgetWait.signal, limit]
