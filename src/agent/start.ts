@@ -10,6 +10,7 @@ import {
   runBalancerPreflight,
   startRenewingCertificates,
   shareStickTables,
+  fitTimeoutsToDistance,
   startBalancer,
 } from './components/balancer.ts'
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
@@ -129,6 +130,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   await startOrchestration(node, { balancing, scaling, overrides, providers })
   const agent = createAgent(node, { services, configuring, conditions })
   followLabelRoutes(node, { docker, configuring, balancing })
+  fitTimeoutsToDistance(node, balancing, configuring)
   const overview = addScaleCommands(node, { overrides, scaling, scheduler })
   await startDiagnostics(node, {
     ...balancer,

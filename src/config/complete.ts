@@ -18,6 +18,11 @@ export type CompleteBalancerSettings = NonNullable<Settings['balancer']> & {
    * the HAProxy template ignores.
    */
   readonly writtenSettings?: readonly (readonly string[])[]
+  /**
+   * The timeouts that the operator or an application has written, such as `pools.web.timeouts.connect`.
+   * They aren't fitted to the distance of the pool's servers.
+   */
+  readonly fixedTimeouts?: readonly string[]
 }
 
 /** The settings, completed with this host's names, addresses, keys and tags. */

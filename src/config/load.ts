@@ -143,6 +143,9 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
       writtenSettings: listKeyPaths(
         isRecord(operatorSettings) ? operatorSettings['balancer'] : undefined,
       ),
+      fixedTimeouts: listKeyPaths(isRecord(merged.value) ? merged.value['balancer'] : undefined)
+        .map(path => path.join('.'))
+        .filter(path => /\.(?:timeouts\.connect|check\.timeout)$/.test(path)),
     },
     services: config.services.map(spec => ({
       ...spec,

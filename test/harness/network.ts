@@ -135,6 +135,23 @@ export class Network implements AsyncDisposable {
     await this.#onBridge(cables.map(cable => `ip link set ${cable}${host} up`))
   }
 
+  /** Makes a host's cables so long that a round trip to the host takes this much longer. */
+  async delay(host: number, roundTripMs: number, cables = this.#cables): Promise<void> {
+    const program = `${process.execPath} --no-warnings ${join(import.meta.dirname, 'delay-line.ts')}`
+    await this.#onBridge(
+      cables.flatMap(cable => {
+        const [far, near, bridge] = ['far', 'near', 'end'].map(name => `${name}-${cable}${host}`)
+        return [
+          `ip link add ${bridge} up type bridge forward_delay 0 mcast_snooping 0`,
+          `ip tuntap add ${far} mode tap && ip link set ${far} master ${bridge} up`,
+          `ip tuntap add ${near} mode tap && ip link set ${near} master ${cable} up`,
+          `ip link set ${cable}${host} master ${bridge}`,
+          `setsid -f ${program} ${far} ${near} ${roundTripMs / 2} </dev/null >/dev/null 2>&1`,
+        ]
+      }),
+    )
+  }
+
   /**
    * Cuts the links in one direction, so that the host receives nothing while its own packets still
    * reach the other hosts.

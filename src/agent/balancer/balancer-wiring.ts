@@ -47,6 +47,7 @@ import {
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { AccessLogReader, CountsExchange, Metrics, TrafficStore } from '../../balancer/metrics/index.ts'
 import { createHaproxyProcess } from './haproxy-process.ts'
+import { ServerDistances } from './server-distances.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers
@@ -73,6 +74,7 @@ interface BalancingDeps extends Omit<Deps, 'random'> {
   readonly serverStatistics: () => Promise<readonly ServerStatistics[]>
   readonly metrics: Metrics
   readonly store: TrafficStore
+  readonly distances: ServerDistances
 }
 
 const ALERTS_MAX = 20
@@ -86,6 +88,7 @@ export class BalancerWiring implements BalancerForDrains {
   readonly drains: BalancerDrains
   readonly metrics: Metrics
   readonly counts: CountsExchange
+  readonly distances: ServerDistances
   readonly countRequests: BalancerForDrains['countRequests']
   readonly longSessions: BalancerForDrains['longSessions']
   /**
@@ -118,6 +121,7 @@ export class BalancerWiring implements BalancerForDrains {
     this.#settingsChanges = new Listeners('settings', deps.log)
     this.balancer = deps.balancer
     this.metrics = deps.metrics
+    this.distances = deps.distances
     this.counts = new CountsExchange({
       ...deps,
       wantsAccessLog: () => this.settings().access_log !== false,
@@ -163,6 +167,13 @@ export class BalancerWiring implements BalancerForDrains {
     }
     const admitted = this.#routes.admitServers(servers, this.balancer.createFrontendMatcher())
     this.balancer.setServers(this.drains.markDrained(admitted), options)
+    const { pools } = this.settings()
+    const isAllowed = createAllowedServerTest(pools)
+    this.distances.setServers(
+      admitted.filter(
+        server => server.liveness !== 'withdrawn' && server.pool in pools && isAllowed(server),
+      ),
+    )
     this.#routes.rememberUsedPools(admitted, () =>
       this.#deps.serf.members().flatMap(member => listUnreadyPools(member)),
     )
@@ -400,7 +411,8 @@ export class BalancerWiring implements BalancerForDrains {
   }
 
   #buildConfig(next: SettingsWithTemplate, settings: CompleteBalancerSettings): BalancerConfig {
-    return toBalancerConfig(this.#config, { ...next, settings }, this.#deps.serf.local().ip)
+    const fitted = { ...next, settings: this.distances.fit(settings) }
+    return toBalancerConfig(this.#config, fitted, this.#deps.serf.local().ip)
   }
 
   #withDrainReason(pool: string, server: ServerStatus): ServerStatus {
@@ -444,7 +456,9 @@ export async function startBalancing(
   }
   scope.defer(supervisor.onOutput('balancer', print))
   const haproxyProcess = createHaproxyProcess(supervisor)
-  const balancerConfig = toBalancerConfig(config, { ...initial, settings }, ip)
+  const distancesPath = join(config.run_dir, 'distances.json')
+  const distances = scope.use(await ServerDistances.open(distancesPath, { clock, log }))
+  const balancerConfig = toBalancerConfig(config, { ...initial, settings: distances.fit(settings) }, ip)
   const balancerDeps = { clock, log, haproxyProcess, maintenance: deps.maintenance.pages() }
   balancer = scope.use(await haproxy.startBalancer(balancerConfig, balancerDeps, signal))
   eventLogWriter.recordMissedChanges(balancer.status())
@@ -468,6 +482,7 @@ export async function startBalancing(
     serverStatistics: () =>
       haproxy.readServerStatistics(paths, clock, endpointsOf, slot => balancer.isFreeSlot(slot)),
     longSessions,
+    distances,
     store: scope.use(new TrafficStore(join(config.state_dir, 'traffic'), { clock, log })),
     metrics: new Metrics({
       clock,
@@ -489,7 +504,10 @@ export async function startBalancing(
   scope.defer(providers.onChange(causes => balancing.updateServers(causes)))
   scope.defer(
     balancer.onHealthChange(({ pool, server, address, after }) => {
-      if (after === 'down') providers.onChecksFailing(toNamedServer(pool, server, address))
+      if (after !== 'down') return
+      const named = toNamedServer(pool, server, address)
+      providers.onChecksFailing(named)
+      distances.measure(named.ip)
     }),
   )
   balancing.updateServers()

@@ -1,9 +1,10 @@
 import type { Certificates } from '../../balancer/acme/index.ts'
 import type { CertificateMessage } from '../../balancer/acme/sentences.ts'
-import { componentLog } from '../../base/tools/index.ts'
+import { componentLog, createRetryingTrigger } from '../../base/tools/index.ts'
 import { type Maintenance, toListensEntries } from '../../balancer/drain/index.ts'
 import type { DockerProvider, Providers } from '../../balancer/providers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
+import type { ConfigManager } from '../apply/config-manager.ts'
 import { assertBalancerCanStart, loadTemplateText } from '../balancer/balancer-config.ts'
 import { type BalancerWiring, startBalancing } from '../balancer/balancer-wiring.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
@@ -115,4 +116,24 @@ export function startRenewingCertificates(
 ): void {
   if (certificates === undefined || balancing === undefined) return
   startCertificateRenewal(certificates, { balancer: balancing.balancer, supervisor }, scope)
+}
+
+/** Reconfigures HAProxy whenever a pool's servers turn out to need other timeouts. */
+export function fitTimeoutsToDistance(
+  node: NodeContext,
+  balancing: BalancerWiring | undefined,
+  configuring: Pick<ConfigManager, 'reapplyBalancer'>,
+): void {
+  if (balancing === undefined) return
+  const { distances } = balancing
+  const apply = createRetryingTrigger(
+    async () => {
+      await configuring.reapplyBalancer('muster', 'the distance to the servers')
+      await distances.save()
+    },
+    "cannot fit the timeouts to the servers' distance yet",
+    node,
+    node.scope,
+  )
+  distances.onChange(apply)
 }

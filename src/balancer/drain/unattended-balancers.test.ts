@@ -1,10 +1,10 @@
 import { once } from 'node:events'
-import { createServer } from 'node:net'
+import { type AddressInfo, createServer } from 'node:net'
 import { expect, test } from 'vitest'
 import { systemClock } from '../../base/tools/index.ts'
 import { toListensEntries, UnattendedBalancers } from './unattended-balancers.ts'
 
-const balancer = (name, status, port, ip = '127.0.0.1', bound = '') => ({
+const balancer = (name: string, status: string, port: number, ip = '127.0.0.1', bound = '') => ({
   name,
   status,
   ip,
@@ -12,13 +12,13 @@ const balancer = (name, status, port, ip = '127.0.0.1', bound = '') => ({
   record: { listens: new Map([[String(port), bound]]) },
 })
 
-const among = (...members) =>
-  new UnattendedBalancers({ serf: { members: () => members }, clock: systemClock })
+const among = (...members: object[]) =>
+  new UnattendedBalancers({ serf: { members: () => members as never }, clock: systemClock })
 
 async function listen() {
   const server = createServer(socket => socket.destroy()).listen(0, '127.0.0.1')
   await once(server, 'listening')
-  return Object.assign(server, { port: server.address().port })
+  return Object.assign(server, { port: (server.address() as AddressInfo).port })
 }
 
 test('a load balancer is unattended if its port is open and its agent has failed or is silent', async () => {

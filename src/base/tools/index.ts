@@ -80,6 +80,7 @@ export {
   toOneLine,
 } from './format.ts'
 export { JobQueue } from './job-queue.ts'
+export { createRetryingTrigger } from './retrying-trigger.ts'
 export { Listeners } from './listeners.ts'
 export { type Log, type LogFields, componentLog, silentLog } from './log.ts'
 export { memoize } from './memoize.ts'

@@ -109,7 +109,10 @@ export class Decisions {
     this.table.disabledAt = server => this.#layout.staticServers()?.findDisablingLine(server)
     this.table.isAllowed = createAllowedServerTest(layout.config.pools)
     this.#prober = new Prober(deps, {
-      timeoutMs: PROBE_TIMEOUT_MS,
+      timeoutMs: key => {
+        const pool = this.#layout.config.pools[this.table.byKey(key)?.wanted.pool ?? '']
+        return Math.max(PROBE_TIMEOUT_MS_MIN, 2 * (pool?.timeouts.connect ?? 0))
+      },
       isNeeded: key => this.table.needsProbe(key),
       onResult: (key, { problem }) => {
         // If `#isStale` is already set, a new decision is pending, so there is no need to request
@@ -120,7 +123,7 @@ export class Decisions {
       },
     })
     this.#livenessProber = new Prober(deps, {
-      timeoutMs: LIVENESS_TIMEOUT_MS,
+      timeoutMs: () => LIVENESS_TIMEOUT_MS,
       isNeeded: () => true,
       onResult: (key, { failure, code = 0 }) => {
         const outliers = this.table.outlierDetection.outliersOf(
@@ -461,7 +464,7 @@ function toCheckChange({ wanted, endpoint, observed }: Server): CheckChange {
     : { ...server, before: 'ready', after: 'down', reason: { code: 'checks-fail' } }
 }
 
-const PROBE_TIMEOUT_MS = 1_000
+const PROBE_TIMEOUT_MS_MIN = 1_000
 /**
  * The timeout of a probe for outlier detection. It is long because a probe waits behind a busy server's
  * requests, and after a timeout the next probe would start at the back of that queue again.
@@ -489,7 +492,7 @@ interface ProbedServer {
 }
 
 interface ProbeOwner {
-  readonly timeoutMs: number
+  timeoutMs(key: string): number
   /**
    * Returns true if the server still needs a probe. Without this check, servers that have already
    * passed would be probed again every second. With 5,000 new servers, that load would delay the
@@ -537,7 +540,7 @@ class Prober {
     const { signal } = server.abort
     let failures = 0
     while (!signal.aborted) {
-      const options = { timeoutMs: this.#owner.timeoutMs, clock, signal }
+      const options = { timeoutMs: this.#owner.timeoutMs(key), clock, signal }
       const result = await this.#queue.run(async () => {
         if (signal.aborted || !this.#owner.isNeeded(key)) return undefined
         const results = await Promise.all(server.probes.map(target => probe(target, options)))

@@ -244,7 +244,11 @@ const pool = settings({
       'Ejects servers that hang or fail while the others work, and sends less traffic to servers that are much slower than the rest (see [Outlier detection](../internals/outliers.md)).',
     ),
   timeouts: section({
-    connect: duration.prefault('250ms').describe('The timeout for connecting to a server.'),
+    connect: duration
+      .prefault('250ms')
+      .describe(
+        'The timeout for connecting to a server. If you leave it out, it grows with the [distance to the servers](../guides/health-checks.md#distant-servers).',
+      ),
     server: duration
       .optional()
       .describe(

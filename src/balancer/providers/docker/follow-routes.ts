@@ -1,5 +1,5 @@
 import * as z from 'zod'
-import { type Clock, type Log, messageOf, type Scope, type Timer } from '../../../base/tools/index.ts'
+import { type Clock, createRetryingTrigger, type Log, type Scope } from '../../../base/tools/index.ts'
 import { HostContainers } from '../../routes/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import type { ProviderAlert } from '../sentences.ts'
@@ -15,11 +15,6 @@ import type { MemberRecords } from '../../../cluster/records/index.ts'
  */
 export const LABELS_ATTACHMENT = 'labels'
 
-/**
- * The delay before a failed task is retried. A task can fail temporarily, for example while HAProxy
- * restarts.
- */
-const RETRY_MS = 5_000
 /**
  * How long the agent waits after it starts before dropping the saved routes of hosts that aren't in the
  * cluster.
@@ -143,47 +138,4 @@ function forgetMember(
 ): void {
   routes.setMemberRoutes(member)
   others.set(member, problem && { problem })
-}
-
-/**
- * Returns a function that starts `task`. If the task fails, it is retried after `RETRY_MS`. Calls that
- * arrive while the task is running are merged into one additional run.
- */
-function createRetryingTrigger(
-  task: () => Promise<void>,
-  failureMessage: string,
-  { clock, log }: Pick<FollowDeps, 'clock' | 'log'>,
-  scope: Scope,
-): () => void {
-  let retry: Timer | undefined
-  let isRunning = false
-  let isWanted = false
-  let isStopped = false
-  let lastReason: string | undefined
-  const run = async () => {
-    isWanted = true
-    if (isRunning) return
-    isRunning = true
-    retry?.cancel()
-    while (isWanted && !isStopped) {
-      isWanted = false
-      try {
-        await task()
-        lastReason = undefined
-      } catch (failure) {
-        if (isStopped) break
-        const reason = messageOf(failure)
-        if (reason !== lastReason) log.warn({ reason }, `${failureMessage}; trying again`)
-        lastReason = reason
-        retry = clock.after(RETRY_MS, () => void run())
-        break
-      }
-    }
-    isRunning = false
-  }
-  scope.defer(() => {
-    isStopped = true
-    retry?.cancel()
-  })
-  return () => void run()
 }
