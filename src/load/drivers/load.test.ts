@@ -20,7 +20,13 @@ async function listen(
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
   return {
     server,
-    config: { url, ratePerSecond: 400, serverHeader: 'x-server', echo: true },
+    config: {
+      url,
+      ratePerSecond: 400,
+      timeoutMs: LONG_TIMEOUT.timeout,
+      serverHeader: 'x-server',
+      echo: true,
+    },
     async [Symbol.asyncDispose]() {
       server.closeAllConnections()
       await new Promise(done => server.close(done))
