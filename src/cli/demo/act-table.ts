@@ -1,3 +1,4 @@
+import { formatCount } from '../../base/tools/index.ts'
 import type { LoadStats, ActStats } from '../../load/index.ts'
 import { formatTable } from '../output/table.ts'
 import type { DemoOptions } from './options.ts'
@@ -102,4 +103,19 @@ export function listCheckFailures(
       `only ${rate.toFixed(0)} requests a second were sent, but the check requires ${options.rateMin}`,
     )
   return found
+}
+
+/** Returns the demo's last line, which accounts for every request. */
+export function describeResult(
+  stats: Pick<LoadStats, 'sent' | 'lost' | 'doubled' | 'unknown'>,
+): string {
+  const { sent, lost, doubled, unknown } = stats
+  const counts = [
+    `${sent - lost - unknown} answered`,
+    lost > 0 && `${lost} lost`,
+    unknown > 0 &&
+      `${formatCount(unknown, 'POST')} failed with ${unknown === 1 ? 'its' : 'their'} host`,
+    `${doubled} ran twice`,
+  ]
+  return `${sent} requests: ${counts.filter(Boolean).join(', ')}.`
 }

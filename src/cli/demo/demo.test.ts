@@ -1,7 +1,7 @@
 import { expect, test } from 'vitest'
 import { runMuster } from '../program.ts'
 import { RequestLog } from '../../load/index.ts'
-import { buildActsJson, formatActTable, listCheckFailures } from './act-table.ts'
+import { buildActsJson, describeResult, formatActTable, listCheckFailures } from './act-table.ts'
 import { parseDemoOptions } from './options.ts'
 
 const good = { kind: 'good', server: 'web-1' } as const
@@ -80,4 +80,14 @@ test.each([
   [['--check', '--keys'], 'give only one of --check and --keys'],
 ])('the demo refuses %j before it starts anything', async (args, error) => {
   await expect(runMuster(['demo', ...args])).rejects.toThrow(error)
+})
+
+test.each([
+  [0, 0, '5135 answered'],
+  [0, 1, '5134 answered, 1 POST failed with its host'],
+  [3, 2, '5130 answered, 3 lost, 2 POSTs failed with their host'],
+])('with %i lost and %i unknown, the last line accounts for every request', (lost, unknown, text) => {
+  expect(describeResult({ sent: 5135, lost, unknown, doubled: 0 })).toBe(
+    `5135 requests: ${text}, 0 ran twice.`,
+  )
 })

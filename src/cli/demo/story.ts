@@ -13,6 +13,7 @@ import {
   shell,
   sleep,
 } from '../../base/tools/index.ts'
+import { describeResult } from './act-table.ts'
 import { EXIT } from '../output/exit.ts'
 import { print, printMessage } from '../output/output.ts'
 import {
@@ -154,13 +155,9 @@ The demo passed. It keeps running with ${CALM_PER_SECOND} GET requests/s until y
   }
 
   #sayResult(stats: LoadStats): void {
-    const { sent, lost, doubled, unknown, failures } = stats
-    if (unknown > 0)
-      this.#say(
-        `${formatCount(unknown, 'POST')} on the killed host failed. Muster never retries a POST that may already have run.`,
-      )
-    this.#say(`${sent} requests: ${lost} lost, ${doubled} ran twice.`)
-    for (const failure of failures)
+    if (stats.unknown > 0) this.#say('Muster never retries a POST that may already have run.')
+    this.#say(describeResult(stats))
+    for (const failure of stats.failures)
       if (failure.countedAs === 'lost') printMessage(describeFailure(failure))
   }
 
