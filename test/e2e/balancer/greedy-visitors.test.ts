@@ -8,6 +8,7 @@ import { get } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../../support/drivers/site.ts'
 import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
@@ -142,4 +143,40 @@ test('the status counts requests that exceed a default limit as failed, but not 
   await until(async () => /\b7 of \d+ requests failed/.test(await tier.ask(lb, 'status')))
   await until(async () => (await tier.ask(lb, 'status')).includes('client_limits'))
   expect(await tier.ask(lb, 'status')).toMatch(/status: ok.*127\.0\.8\.1 had many/s)
+})
+
+/** Holds each `/poll` request open. After `/pause`, it blocks its event loop for 4 s. */
+const POLLED_APPLICATION = `
+import { createServer } from 'node:http'
+const pause = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000)
+createServer(({ url }, response) => url === '/poll' || response.end('', url === '/pause' ? pause : undefined))
+  .listen(process.env.PORT, process.env.HOST)`
+
+test('an office with 300 long polls is not blamed when the server pauses', async () => {
+  await using tier = await Tier.open()
+  tier.webapp = join(tier.directory, 'app.mjs')
+  writeFileSync(tier.webapp, POLLED_APPLICATION)
+  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, {
+    pools: { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '5m' } } },
+  })
+  tier.backend('web-1', 2)
+  await untilReady(lb, ['web-1'])
+  const office = new AbortController()
+  using _stop = { [Symbol.dispose]: () => office.abort() }
+  setMaxListeners(0, office.signal)
+  const send = (path: string) =>
+    get(new URL(path, tier.site), { localAddress: VISITOR, signal: office.signal, agent: false })
+  const load = async (path: string) => {
+    const [page] = await once(send(path), 'response')
+    expect(page.resume().statusCode).toBe(200)
+  }
+  for (let count = 0; count < 300; count++) send('/poll').on('error', () => undefined)
+
+  // The agent probes every 3 s, so only some pauses begin just before a probe.
+  for (let pauses = 0; pauses < 3; pauses++) {
+    await load('/pause')
+    await load('/')
+    for (const untilMs = Date.now() + 4_300; Date.now() < untilMs; await sleep(50)) await load('/')
+    expect(await tier.ask(lb, 'status')).not.toContain(VISITOR)
+  }
 })

@@ -17,6 +17,11 @@ const PROBE_MS = 2_000
  * so an application that uses long polling can be probed this often even without a flood.
  */
 const PAUSE_MS = 3_000
+/**
+ * A single late probe may only mean that the server has paused. It takes a second one within this time,
+ * sent while the server is responding to others, to blame the client.
+ */
+const SUSPECT_MS = 30_000
 
 interface FloodDeps {
   readonly clock: Clock
@@ -26,6 +31,8 @@ interface FloodDeps {
 export class FloodWatch {
   readonly #deps: FloodDeps
   #nextMs = 0
+  /** Maps a client's key to the time of the late probe, if the last probe on its account was late. */
+  readonly #suspects = new Map<string, number>()
 
   constructor(deps: FloodDeps) {
     this.#deps = deps
@@ -39,6 +46,9 @@ export class FloodWatch {
     const { clock, control } = this.#deps
     if (clock.nowMs() < this.#nextMs || sumOf(servers, countPendingRequests) < FLOOD_REQUESTS_MIN)
       return
+    for (const [key, atMs] of this.#suspects)
+      if (clock.nowMs() - atMs > SUSPECT_MS) this.#suspects.delete(key)
+    let pauseMs = PAUSE_MS
     const limitIfFlooding = async ({ key, open }: Flooder) => {
       const { pool } = parseClientKey(key)
       const poolServers = servers.filter(server => server.pool === pool)
@@ -57,13 +67,17 @@ export class FloodWatch {
         return
       const target = buildLivenessProbe(settings, { ip: address.host, port: address.port })
       const { failure } = await probe(target, { timeoutMs: PROBE_MS, clock })
-      if (failure === 'late') await control.limitFlooder(key)
+      const wasSuspect = this.#suspects.delete(key)
+      if (failure !== 'late') return
+      if (wasSuspect) return await control.limitFlooder(key)
+      this.#suspects.set(key, clock.nowMs())
+      pauseMs = 0
     }
     this.#nextMs = Number.POSITIVE_INFINITY
     try {
       await Promise.all((await control.listFlooders()).map(limitIfFlooding))
     } finally {
-      this.#nextMs = clock.nowMs() + PAUSE_MS
+      this.#nextMs = clock.nowMs() + pauseMs
     }
   }
 }

@@ -19,10 +19,11 @@ import type { ConnectionSample } from './connection-limits.ts'
 import { countPendingRequests } from './floods.ts'
 
 /**
- * A pool is watched for `WATCH_MS`, which is the time until the next traffic sample. During that time,
- * the agent checks every `PAUSE_MS` whether a client is close to its limit of unanswered requests.
+ * While a pool is watched, the agent checks every `PAUSE_MS` whether a client is close to its limit of
+ * unanswered requests. The watch lasts until none has been for `WATCH_MS`. It can't rely on the next
+ * traffic sample to continue, because a share that was just renewed looks unused.
  */
-const WATCH_MS = 1_000
+const WATCH_MS = 2_000
 const PAUSE_MS = 50
 
 interface ShareRenewerDeps {
@@ -36,7 +37,7 @@ export class ShareRenewer {
    * The pools in which clients are close to their limit of unanswered requests, each with the server to
    * probe and the time at which the agent stops watching the pool.
    */
-  readonly #watched = new Map<string, { readonly target: ProbeTarget; readonly untilMs: number }>()
+  readonly #watched = new Map<string, { readonly target: ProbeTarget; untilMs: number }>()
 
   constructor(deps: ShareRenewerDeps) {
     this.#deps = deps
@@ -91,6 +92,7 @@ export class ShareRenewer {
           const { failure } = await probe(watched.target, { timeoutMs: QUICK_RESPONSE_MS, clock })
           if (failure === 'late' || !(await control.renewShares(pool, shares, config.trusted_proxies)))
             return
+          watched.untilMs = clock.nowMs() + WATCH_MS
         }
         await sleep(clock, PAUSE_MS)
       }
