@@ -44,4 +44,10 @@ export {
   listUnreadyPools,
   withoutRefusedServices,
 } from './scale.ts'
-export { getApplicationPrefix, isBalancer, isContainerAgent, withoutInternalTags } from './tags.ts'
+export {
+  getApplicationPrefix,
+  isBalancer,
+  isContainerAgent,
+  RECORD_TAG,
+  withoutInternalTags,
+} from './tags.ts'

@@ -647,3 +647,13 @@ test.concurrent('muster why distinguishes an isolated load balancer from failed 
     await says(lb, 'm2', /^lb is probably isolated.*\(m2 and m3\).*\nm2 is in rotation in pool web/),
   ).toBe(1)
 })
+
+test.concurrent('a healthy plain Serf agent with a pool tag is not reported as an agent that does not respond', async () => {
+  await using tier = await Tier.open()
+  const lb = balancer(tier, { web: CHECK })
+  await untilBalances(lb)
+  await plain(tier, 'n1', 11, [`pool.web=${tier.ports.web}`])
+  await untilReady(lb, ['n1'])
+  expect(await tier.ask(lb, 'why')).not.toContain('not responding')
+  expect(await tier.ask(lb, 'why', 'n1')).not.toContain('not responding')
+})

@@ -7,7 +7,12 @@ import {
   sumOf,
 } from '../../../base/tools/index.ts'
 import type { Peers } from '../../../cluster/peers/index.ts'
-import { listAnnouncedPools, getLocalReplicas, listUnreadyPools } from '../../../cluster/tags/index.ts'
+import {
+  listAnnouncedPools,
+  getLocalReplicas,
+  listUnreadyPools,
+  RECORD_TAG,
+} from '../../../cluster/tags/index.ts'
 import type { Serf, SerfMember } from '../../../gossip/serf/index.ts'
 import { findUnreadyPool } from '../alerts/cases.ts'
 import { isServiceHealthy } from '../alerts/facts.ts'
@@ -104,7 +109,7 @@ export class OtherAgents {
   /**
    * Queries `nodes` for their facts about `searchTerm`, including probes. Never throws. If
    * this agent has no cluster key, no node is queried.
-   * @returns the `responses`, and in `silent` the names of the queried nodes that didn't respond
+   * @returns the `responses`, and in `silent` the names of the Muster agents that didn't respond
    */
   async askAbout(nodes: readonly string[], searchTerm: string) {
     const { peers } = this.#deps
@@ -115,20 +120,23 @@ export class OtherAgents {
       { what: searchTerm, probe: true },
       { timeoutMs: TIMEOUT_MS },
     )
-    return { responses, silent: [...failures.keys()] }
+    const silent = this.#members().filter(member => failures.has(member.name) && this.#isMuster(member))
+    return { responses, silent: silent.map(({ name }) => name) }
   }
 
   /**
    * Queries up to `ASKED_MAX` members for their facts, including probes. Members that have a problem
    * come first.
-   * @returns the names of the queried members that run services but didn't respond
+   * @returns the names of the queried Muster agents that run services but didn't respond
    */
   async askAll(): Promise<string[]> {
     const likely = this.#members().filter(
       member => runsServices(member) || this.#isLikelyToRespond(member),
     )
     const silent = await this.#ask(likely, true)
-    return silent.filter(runsServices).map(({ name }) => name)
+    return silent
+      .filter(member => runsServices(member) && this.#isMuster(member))
+      .map(({ name }) => name)
   }
 
   /** Queries each member that has an unready service, to find out why the service isn't ready. */
@@ -237,6 +245,14 @@ export class OtherAgents {
     const isBad = (service: HostServiceFacts) =>
       !isServiceHealthy(service) && service.state !== 'exited'
     return alerts.some(isFault) || services.some(isBad) || findUnreadyPool({ member }) !== undefined
+  }
+
+  /**
+   * Returns true if the member is known to run Muster. Its pools don't show that, because a stock Serf
+   * agent can have the same tags, and it never responds.
+   */
+  #isMuster({ name, tags }: SerfMember): boolean {
+    return RECORD_TAG in tags || this.#cache.get(name)?.response !== undefined
   }
 
   /** Returns false for a member that has been queried before but has no cached response. */
