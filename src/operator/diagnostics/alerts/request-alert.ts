@@ -35,10 +35,11 @@ export type RequestAlert =
   | (RequestCause & { readonly code: LastingCause })
   /**
    * Of the pool's most recent `requests` requests, `failed` have failed. `isWidespread` is true if many
-   * clients were affected.
+   * clients were affected. `all-requests-fail` is the same alert for a pool that had no good response
+   * in the last 5 minutes.
    */
   | {
-      readonly code: 'requests-fail'
+      readonly code: 'requests-fail' | 'all-requests-fail'
       readonly pool: string
       readonly requests: number
       readonly failed: number

@@ -368,7 +368,8 @@ export class Reporter {
     this.#gaps.recordHeartbeat()
     const conditions = () => JSON.stringify(this.raisedAlerts().map(({ code }) => code))
     const before = conditions()
-    this.#traffic.add(this.#deps.sources.clock.nowMs(), sample)
+    const readCounts = () => this.#deps.traffic.currentSample(false).recent?.pools ?? {}
+    this.#traffic.add(this.#deps.sources.clock.nowMs(), sample, readCounts)
     this.#detectHaproxyDown(sample)
     const areServersDue = second % this.#secondsBetweenAllServerReports() === 0
     const { jobs, scale = [], alerts, pools } = this.report()

@@ -106,3 +106,17 @@ test('a late sample does not resolve the alert (O33)', () => {
   watch.add(1_000, undefined)
   expect(watch.alerts).toMatchObject([{ code: 'requests-fail' }])
 })
+
+test('the alert lasts for as long as the status counts only failed requests, however few they are', () => {
+  const watch = new TrafficWatch()
+  const alertsAt = (atMs: number, now: object, requests: number, failed: number) => {
+    watch.add(atMs, sampleOf({ web: now }, { atMs }), () => ({ web: { requests, failed } }))
+    return watch.alerts
+  }
+  const idle = { requests: 0 }
+  const alert = { code: 'all-requests-fail', pool: 'web', failed: 1 }
+  expect(alertsAt(0, idle, 0, 0)).toEqual([])
+  expect(alertsAt(900_000, { requests: 1, failed: 1 }, 1, 1)).toMatchObject([alert])
+  expect(alertsAt(1_190_000, idle, 1, 1)).toMatchObject([alert])
+  expect(alertsAt(1_191_000, { requests: 1 }, 2, 1)).toEqual([])
+})

@@ -31,6 +31,8 @@ const MISSED_FAILURES_MAX = 6
  * cause one or two failures.
  */
 const FAILURE_THRESHOLDS = { countMin: 3, shareMin: 0.01 }
+/** Covers the period of the request counts in the status, which is 5 minutes, with room to spare. */
+const COUNTED_MS = 400_000
 /**
  * The thresholds at which `requests-fail` becomes critical. At least `clientsMin` clients must be
  * affected. In addition, the failures must still reach `countMin` and `shareMin` after leaving out the
@@ -51,6 +53,11 @@ const UNPARSABLE_REQUESTS_MIN = 10
 /** The maximum number of additional addresses that the `client-limited` alert names. */
 const OTHERS_MAX = 4
 
+type FailureAlert = Extract<RequestAlert, { readonly failed: number }>
+
+/** The request counts that the status shows, by pool. */
+type CountsByPool = Readonly<Record<string, { readonly requests: number; readonly failed: number }>>
+
 /**
  * Evaluates the conditions of the alerts that are based on this load balancer's traffic counts. This
  * class does no I/O.
@@ -63,6 +70,8 @@ export class TrafficWatch {
   readonly #causes = new RequestCauses()
   #notableClients: NotableClients = { full: undefined, proxies: [], limited: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
+  /** When a request last failed. The start counts too, because the status includes earlier requests. */
+  #anyFailedAtMs: number | undefined
 
   /** The alerts whose conditions were true at the last sample. */
   get alerts(): readonly RequestAlert[] {
@@ -72,8 +81,9 @@ export class TrafficWatch {
   /**
    * Adds a sample and reevaluates the alerts. Call this every second.
    * @param sample undefined if HAProxy did not respond, in which case the alerts stay unchanged
+   * @param readCounts Only called while there may be recent failures.
    */
-  add(nowMs: number, sample: Sample | undefined): void {
+  add(nowMs: number, sample: Sample | undefined, readCounts = (): CountsByPool => ({})): void {
     if (sample === undefined) return
     this.#samples = this.#samples.filter(({ atMs }) => nowMs - atMs < WINDOW_MS.max)
     for (const [pool, atMs] of this.#failedAtMs)
@@ -82,13 +92,15 @@ export class TrafficWatch {
     this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
     for (const [pool, counts] of pools)
       if (countFailuresExceptLimited(counts) > 0) this.#failedAtMs.set(pool, atMs)
+    if (this.#anyFailedAtMs === undefined || this.#failedAtMs.size > 0) this.#anyFailedAtMs = nowMs
+    const counts = nowMs - this.#anyFailedAtMs < COUNTED_MS ? readCounts() : {}
     this.#causes.add(sample.earlyEnds, wallMs)
     this.#notableClients = sample.clients ?? this.#notableClients
     const refused = this.#causes.unread
     this.#alerts = [
       ...[...pools].flatMap(([pool, { queued }]) => [
         ...(queued > 0 ? [{ code: 'requests-queue', pool, queued } as const] : []),
-        ...this.#findFailureAlerts(pool, nowMs),
+        ...this.#withTotalFailure(this.#findFailureAlerts(pool, nowMs), pool, counts),
       ]),
       ...this.#causes.listSince(0).filter(isLasting),
       ...this.#findClientAlerts(nowMs),
@@ -96,7 +108,15 @@ export class TrafficWatch {
     ]
   }
 
-  #findFailureAlerts(pool: string, nowMs: number): RequestAlert[] {
+  /** If every request that the status counts for a pool has failed, no threshold or delay applies. */
+  #withTotalFailure(found: FailureAlert[], pool: string, counts: CountsByPool): RequestAlert[] {
+    const { requests = 0, failed = 0 } = counts[pool] ?? {}
+    if (failed === 0 || failed < requests) return found
+    const { cause, isWidespread = false } = found[0] ?? {}
+    return [{ code: 'all-requests-fail', pool, requests: failed, failed, cause, isWidespread }]
+  }
+
+  #findFailureAlerts(pool: string, nowMs: number): FailureAlert[] {
     if (!this.#failedAtMs.has(pool)) return []
     const long = this.#selectWindow(pool, nowMs, LASTING_REQUESTS_MIN)
     const { samples, begun, fromMs } = long.goesOn

@@ -82,18 +82,34 @@ const TIMED_OUT = {
   summary: ({ facts, pool }: Cause) => say`Requests for ${getPoolTitle(facts, pool)} timed out`,
 } as const
 
+type Failures = Extract<RequestAlert, { readonly failed: number }> & { readonly facts: Facts }
+
+const FAILURES = {
+  ...POOL_ALERT,
+  code: 'requests-fail',
+  severity: ({ isWidespread }: Failures) => (isWidespread ? 'critical' : 'warning'),
+  summary: ({ facts, pool }: Failures) => say`Requests for ${getPoolTitle(facts, pool)} are failing`,
+  next: ({ cause, facts, pool }: Failures) =>
+    cause
+      ? evaluateForFields(CAUSES[cause.code].next, { ...cause, facts })
+      : suggestInspectingRequests({ facts, pool }),
+} as const
+
+function causeText({ cause, facts }: Failures): string {
+  return ifKnown`. ${cause && evaluateForFields(CAUSES[cause.code].description, { ...cause, facts })}`
+}
+
 export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }> = {
   'requests-fail': {
-    ...POOL_ALERT,
-    severity: ({ isWidespread }) => (isWidespread ? 'critical' : 'warning'),
+    ...FAILURES,
     forMs: 5_000,
-    summary: ({ facts, pool }) => say`Requests for ${getPoolTitle(facts, pool)} are failing`,
-    description: ({ facts, pool, failed, requests, cause }) =>
-      say`${failed} of the last ${count(requests, 'request')} for ${poolText(facts, pool)} failed on the load balancer ${facts.node}${ifKnown`. ${cause && evaluateForFields(CAUSES[cause.code].description, { ...cause, facts })}`}`,
-    next: ({ cause, facts, pool }) =>
-      cause
-        ? evaluateForFields(CAUSES[cause.code].next, { ...cause, facts })
-        : suggestInspectingRequests({ facts, pool }),
+    description: about =>
+      say`${about.failed} of the last ${count(about.requests, 'request')} for ${poolText(about.facts, about.pool)} failed on the load balancer ${about.facts.node}${causeText(about)}`,
+  },
+  'all-requests-fail': {
+    ...FAILURES,
+    description: about =>
+      say`in the last 5 minutes, ${poolText(about.facts, about.pool)} got ${count(about.requests, 'request')}, and none succeeded${causeText(about)}`,
   },
   'request-crashes': {
     ...LASTING,
