@@ -8,6 +8,7 @@ import { get } from 'node:http'
 import { connect as connectHttp2 } from 'node:http2'
 import { connect } from 'node:net'
 import { join } from 'node:path'
+import { text } from 'node:stream/consumers'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { expect, test } from 'vitest'
 import { curl, STATUS } from '../../support/drivers/site.ts'
@@ -145,21 +146,32 @@ test('the status counts requests that exceed a default limit as failed, but not 
   expect(await tier.ask(lb, 'status')).toMatch(/status: ok.*127\.0\.8\.1 had many/s)
 })
 
-/** Holds each `/poll` request open. After `/pause`, it blocks its event loop for 4 s. */
+/**
+ * Holds each `/poll` request open. After `/pause`, it blocks its event loop for 4 s at the worst moment,
+ * which is when the agent's next probe arrives. Each page says whether that has happened.
+ */
 const POLLED_APPLICATION = `
 import { createServer } from 'node:http'
-const pause = () => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000)
-createServer(({ url }, response) => url === '/poll' || response.end('', url === '/pause' ? pause : undefined))
-  .listen(process.env.PORT, process.env.HOST)`
+let state = 'running'
+createServer(({ url }, response) => {
+  if (url === '/pause') state = 'waiting'
+  if (url === '/' && state === 'waiting') {
+    Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 4000)
+    state = 'paused'
+  }
+  if (url !== '/poll') response.end(state)
+}).listen(process.env.PORT, process.env.HOST)`
 
 test('an office with 300 long polls is not blamed when the server pauses', async () => {
   await using tier = await Tier.open()
   tier.webapp = join(tier.directory, 'app.mjs')
   writeFileSync(tier.webapp, POLLED_APPLICATION)
-  const lb = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, {
-    pools: { web: { check: LONG_TIMEOUT_CHECK, timeouts: { server: '5m' } } },
+  const lb = tier.balancer({}, {}, {}, { pools: { web: { timeouts: { server: '5m' } } } })
+  const { web } = tier.services('web-1', 2) as { web: object }
+  tier.muster('web-1', 2, {
+    cluster: { join: [tier.gossip(1)] },
+    services: { web: { ...web, ready: { http: '/ready' } } },
   })
-  tier.backend('web-1', 2)
   await untilReady(lb, ['web-1'])
   const office = new AbortController()
   using _stop = { [Symbol.dispose]: () => office.abort() }
@@ -168,15 +180,17 @@ test('an office with 300 long polls is not blamed when the server pauses', async
     get(new URL(path, tier.site), { localAddress: VISITOR, signal: office.signal, agent: false })
   const load = async (path: string) => {
     const [page] = await once(send(path), 'response')
-    expect(page.resume().statusCode).toBe(200)
+    expect(page.statusCode).toBe(200)
+    return await text(page)
+  }
+  const browse = async (forMs: number) => {
+    for (const untilMs = Date.now() + forMs; Date.now() < untilMs; await sleep(50)) await load('/page')
   }
   for (let count = 0; count < 300; count++) send('/poll').on('error', () => undefined)
+  await browse(5_000)
 
-  // The agent probes every 3 s, so only some pauses begin just before a probe.
-  for (let pauses = 0; pauses < 3; pauses++) {
-    await load('/pause')
-    await load('/')
-    for (const untilMs = Date.now() + 4_300; Date.now() < untilMs; await sleep(50)) await load('/')
-    expect(await tier.ask(lb, 'status')).not.toContain(VISITOR)
-  }
+  await load('/pause')
+  await until(async () => (await load('/page')) === 'paused')
+  await browse(8_000)
+  expect(await tier.ask(lb, 'status')).not.toContain(VISITOR)
 })
