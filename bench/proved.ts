@@ -20,7 +20,8 @@ export interface ProverCost {
 const SECONDS = 4
 
 async function costOf(url: string, rate: number): Promise<ProverCost> {
-  const rates = Object.fromEntries(KINDS.map(kind => [kind, rate]))
+  const kinds = KINDS.filter(kind => kind !== 'upload' && kind !== 'http2')
+  const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
   await run(url, rates) // warm-up, because a new process is slow
   return await run(url, rates)
 }

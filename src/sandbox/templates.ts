@@ -99,8 +99,8 @@ backend {{name}}
 backend {{name}}.unsafe
     balance leastconn
     retry-on {{retryOnUnsafe}}${WAIT_FOR_SERVER}
-    option http-server-close
-    http-reuse never
+    http-reuse always
+    default-server pool-max-conn 0
 {{#each slots}}
     server {{server}} {{address}} id {{id}} track {{../name}}/{{server}} weight {{weight}}
 {{/each}}

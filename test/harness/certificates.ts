@@ -1,4 +1,5 @@
 /** Creates TLS certificates for a service registry that requires a client certificate. */
+import { appendFileSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Tier } from './tier.ts'
 
@@ -27,4 +28,11 @@ export async function makeCertificate(
   const extensions = ['basicConstraints=CA:FALSE', `subjectAltName=${ips.map(ip => `IP:${ip}`).join()}`]
   await tier.exec(...make, ...own, ...signer, ...extensions.flatMap(text => ['-addext', text]))
   return files
+}
+
+/** Creates a file with a certificate and its key, as `tls.certificates` expects, and returns its path. */
+export async function makeSitePem(tier: Tier, ip: string): Promise<string> {
+  const { cert_file, key_file } = await makeCertificate(tier, [ip], '/CN=site')
+  appendFileSync(cert_file, readFileSync(key_file))
+  return cert_file
 }

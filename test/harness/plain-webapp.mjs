@@ -13,13 +13,17 @@ const ledger = openSync(SERVER_LEDGER, 'a')
 
 // The long timeout leaves it to the load balancer to close idle connections. If the server closed one,
 // a request might already be on its way over that connection.
-const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
+const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
+  request.resume().on('end', () => respond(request, response)),
+)
+
+function respond(request, response) {
   const id = request.headers['x-ledger-id']
   if (request.method === 'POST' && id !== undefined) writeSync(ledger, `${String(id)}\n`)
   response.statusCode = request.url.split('?')[0] === '/' ? 200 : 404
   for (const [name, value] of Object.entries(identity)) response.setHeader(name, value)
   response.end(JSON.stringify({ host: SERVER_NAME, id }))
-})
+}
 
 let echo
 server.on('upgrade', (request, socket, head) => {

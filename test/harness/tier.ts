@@ -454,8 +454,15 @@ export async function untilReady(balancer: TierAgent, names: readonly string[]):
  */
 export function loadOn(tier: Tier, config: Partial<LoadConfig> = {}): LoadGenerator {
   const usual = { url: tier.site, serverHeader: 'x-backend-name', echo: true }
-  const rate = config.rates === undefined ? { ratePerSecond: 50 } : {}
-  return startLoad({ ...usual, ...rate, ...config }, { clock: systemClock, random: systemRandom })
+  const fifth = (config.ratePerSecond ?? 50) / 5
+  const rates = {
+    close: 1.5 * fifth,
+    'keep-alive': 1.5 * fifth,
+    post: fifth,
+    upload: fifth / 2,
+    http2: fifth / 2,
+  }
+  return startLoad({ ...usual, rates, ...config }, { clock: systemClock, random: systemRandom })
 }
 
 /**

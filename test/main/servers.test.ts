@@ -1,11 +1,14 @@
 /**
- * Servers join, crash and leave behind a real HAProxy while clients send GET and POST requests. All
- * tests share one load balancer.
+ * Servers join, crash and leave behind a real HAProxy. The clients come over HTTPS, through a trusted
+ * proxy that is 50 ms away. All tests share one load balancer.
  */
 // @module-tag haproxy
 import { rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
+import { formatAddress } from '../../src/base/tools/index.ts'
+import { makeSitePem } from '../harness/certificates.ts'
+import { type DelayRelay, startDelayRelay } from '../harness/delay-relay.ts'
 import { serf } from '../harness/members.ts'
 import {
   askMany,
@@ -21,17 +24,31 @@ import type { LoadGenerator } from '../../src/load/index.ts'
 
 let tier: Tier
 let balancer: TierAgent
+let relay: DelayRelay
 
 beforeAll(async () => {
   tier = await Tier.open()
-  balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK)
+  const target = { ip: tier.ip(1), port: 8443 }
+  const pem = await makeSitePem(tier, target.ip)
+  const tls = { bind: formatAddress(target), certificates: [pem] }
+  balancer = tier.balancer({}, {}, LONG_TIMEOUT_CHECK, {
+    trusted_proxies: ['127.0.0.0/8'],
+    frontends: { http: { bind: new URL(tier.site).host, tls, redirect_to_https: false, pool: 'web' } },
+  })
+  relay = await startDelayRelay({ target, roundTripMs: 50 })
   tier.backend('web-2', 2)
   await untilReady(balancer, ['web-2'])
 })
-afterAll(() => tier[Symbol.asyncDispose]())
+afterAll(async () => {
+  await relay[Symbol.asyncDispose]()
+  await tier[Symbol.asyncDispose]()
+})
+
+const startClients = () =>
+  loadOn(tier, { url: `https://${formatAddress(relay.address)}/`, insecure: true, clients: 20 })
 
 test('a server joins, crashes, restarts and leaves, and no request is lost', async () => {
-  await using load = loadOn(tier)
+  await using load = startClients()
   const hold = join(tier.directory, 'hold')
   const { web } = tier.services('web-3', 3) as { web: object }
   const command = `while [ -e ${hold} ]; do sleep 0.1; done; exec ${process.execPath} ${tier.webapp}`
@@ -55,7 +72,7 @@ test('a server joins, crashes, restarts and leaves, and no request is lost', asy
 test('a server with a stock Serf agent joins, crashes, restarts and leaves, and no request is lost', {
   tags: 'serf',
 }, async () => {
-  await using load = loadOn(tier)
+  await using load = startClients()
   await tier.web('web-4', 4).untilOutput('listening')
   const agent = await tier.serf('web-4', 4, ['-tag=role=backend', `-join=${tier.gossip(1)}`])
   await untilServing(load, 'web-4')

@@ -65,9 +65,10 @@ muster prove mark NAME                          in COMMAND: start a new act, whi
 muster prove kill-begins [SERVER]               in COMMAND: run this before you kill or freeze SERVER
 muster prove kill-ends [SERVER]                 in COMMAND: run this once SERVER is gone, or is running again
 
-Requests are sent at a fixed rate, whether or not earlier ones were answered. There are five kinds: close (a new connection
+Requests are sent at a fixed rate, whether or not earlier ones were answered. The kinds are: close (a new connection
 for each request), keep-alive, post (with an ID in ?id= and x-ledger-id), browser (a POST that is sent again if its connection
-closes without a response, as browsers do), and websocket (messages that are echoed).
+closes without a response, as browsers do), upload (the same with a 32 KiB body, on connections that are often idle), http2 (such
+POSTs over HTTP/2, with and without a body), and websocket (messages that are echoed).
 
   lost      a request without a good response
   doubled   a POST that ran twice according to the servers' ledgers, or a message that was echoed twice

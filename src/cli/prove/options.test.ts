@@ -45,7 +45,7 @@ test('scenarios have their own defaults', () => {
     rate: 100,
     durationMs: 60_000,
     seed: 7,
-    kinds: ['close', 'keep-alive', 'post', 'browser', 'websocket'],
+    kinds: ['close', 'keep-alive', 'post', 'browser', 'upload', 'http2', 'websocket'],
   })
 })
 

@@ -88,7 +88,7 @@ export async function findHaproxyProblems(world: ScenarioState): Promise<string[
   if (workers !== 1)
     flaws.push(`${workers} HAProxy workers are running, but there should be exactly one`)
   const reloads = await countTotalReloads(world)
-  const explained = counts.templateChanges + countReloadCollisions(world)
+  const explained = counts.templateChanges + countOtherNeededReloads(world)
   if (reloads > explained)
     flaws.push(`HAProxy was reloaded ${reloads} times, but at most ${explained} reloads were expected`)
   return flaws
@@ -97,9 +97,9 @@ export async function findHaproxyProblems(world: ScenarioState): Promise<string[
 /**
  * Counts the changes that the agent tried to apply while something else was reloading HAProxy. The old
  * HAProxy worker is stopping at that moment and rejects runtime commands, so the agent needs an extra
- * reload to apply the change.
+ * reload to apply the change. Also counts the reloads with which the agent followed an upgrade of HAProxy.
  */
-function countReloadCollisions({ sandbox }: ScenarioState): number {
+function countOtherNeededReloads({ sandbox }: ScenarioState): number {
   const log = sandbox.readLogTail('balancer', 10_000)
-  return log.match(/haproxy reloaded .*Proxy is disabled/g)?.length ?? 0
+  return log.match(/haproxy reloaded .*(?:Proxy is disabled|a different HAProxy binary)/g)?.length ?? 0
 }

@@ -3,28 +3,28 @@ import * as https from 'node:https'
 import type { Clock } from '../../base/tools/index.ts'
 import { isPost, type RequestKind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
+import { buildHeaders, buildPath, chooseTab, readResponse, TABS, UNSENT, UPLOAD } from './exchange.ts'
 import type { LoadSettings } from './load-config.ts'
-import { errorOutcome, getHeader, isLocalResourceError, type RequestRecorder } from './recorder.ts'
+import { isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
 /**
  * How long a keep-alive connection may be idle before it is closed. This is shorter than a proxy's
  * timeout, so that the proxy never closes a connection just as a request is being sent on it.
  */
 const IDLE_MS_MAX = 3000
-const RESPONSE_BYTES_MAX = 1024 * 1024
 
 /**
- * Sends the requests of all kinds except `websocket`. Failures are recorded, never
- * thrown.
+ * Sends the requests of all kinds that use HTTP/1. Failures are recorded, never thrown.
  */
 export class HttpClients {
   readonly #settings: LoadSettings
   #url: URL
-  #sent = 0
   readonly #isTls: boolean
   readonly #clock: Clock
   readonly #recorder: RequestRecorder
   readonly #keepAliveAgent: http.Agent
+  /** The connections for uploads, which stay open until the site closes them. */
+  readonly #tabs: readonly http.Agent[]
   readonly #inFlight = new Set<http.ClientRequest>()
   #posts = 0
   #onIdle: (() => void) | undefined
@@ -35,21 +35,17 @@ export class HttpClients {
     this.#isTls = this.#url.protocol === 'https:'
     this.#clock = deps.clock
     this.#recorder = deps.recorder
-    const options = { keepAlive: true, scheduling: 'lifo', timeout: IDLE_MS_MAX } as const
-    this.#keepAliveAgent = this.#isTls ? new https.Agent(options) : new http.Agent(options)
+    const { Agent } = this.#isTls ? https : http
+    this.#keepAliveAgent = new Agent({ keepAlive: true, scheduling: 'lifo', timeout: IDLE_MS_MAX })
+    this.#tabs = Array.from({ length: TABS.count }, () => new Agent({ keepAlive: true }))
   }
 
-  send(kind: Exclude<RequestKind, 'websocket'>): void {
+  send(kind: Exclude<RequestKind, 'http2' | 'websocket'>): void {
     const isKept = kind === 'post' ? this.#posts++ % 2 === 0 : kind !== 'close'
     const sequence = this.#recorder.start(kind)
     if (this.#inFlight.size < this.#settings.inFlightMax)
       return this.#sendRequest(kind, sequence, isKept)
-    this.#recorder.finish(sequence, {
-      kind: 'bad',
-      error: 'too many in flight',
-      mayHaveRun: false,
-      isUnsent: true,
-    })
+    this.#recorder.finish(sequence, UNSENT)
   }
 
   setTargetUrl(url: string): void {
@@ -62,17 +58,17 @@ export class HttpClients {
       this.#onIdle = resolve
       if (this.#inFlight.size === 0) resolve()
     })
-    this.#keepAliveAgent.destroy()
+    for (const agent of [this.#keepAliveAgent, ...this.#tabs]) agent.destroy()
   }
 
   abort(): void {
     for (const request of this.#inFlight) request.destroy(new Error('stopped'))
-    this.#keepAliveAgent.destroy()
+    for (const agent of [this.#keepAliveAgent, ...this.#tabs]) agent.destroy()
   }
 
   #sendRequest(kind: RequestKind, sequence: number, isKeepAlive: boolean): void {
     const id = this.#recorder.idOf(sequence)
-    const request = this.#newRequest(isPost(kind) ? 'POST' : 'GET', id, isKeepAlive)
+    const request = this.#newRequest(kind, sequence, isKeepAlive)
     const connection = () => {
       if (!isKeepAlive) return 'own connection'
       return request.reusedSocket ? 'kept connection' : 'new connection, kept'
@@ -90,11 +86,13 @@ export class HttpClients {
     let hasResponse = false
     request.on('response', response => {
       hasResponse = true
-      this.#readResponse(response, id, finish, fail)
+      const { statusCode: status = 0, headers } = response
+      readResponse(this.#settings, id, { status, headers, body: response.on('error', fail) }, finish)
     })
     request.on('error', (failure: Error & { code?: string }) => {
-      isRetried =
-        kind === 'browser' && request.reusedSocket && !hasResponse && failure.code === 'ECONNRESET'
+      const isBrowser = kind === 'browser' || kind === 'upload'
+      const wasClosed = failure.code === 'ECONNRESET' || failure.code === 'EPIPE'
+      isRetried = isBrowser && request.reusedSocket && !hasResponse && wasClosed
       if (isRetried) this.#sendRequest(kind, sequence, false)
       fail(failure)
     })
@@ -103,54 +101,26 @@ export class HttpClients {
       this.#inFlight.delete(request)
       if (this.#inFlight.size === 0) this.#onIdle?.()
     })
-    request.end()
+    request.end(kind === 'upload' ? UPLOAD : undefined)
   }
 
-  #newRequest(method: 'GET' | 'POST', id: string, isKeepAlive: boolean): http.ClientRequest {
-    const { hostname, port, pathname, search } = this.#url
+  #newRequest(kind: RequestKind, sequence: number, isKeepAlive: boolean): http.ClientRequest {
+    const { hostname, port } = this.#url
     const { request } = this.#isTls ? https : http
-    const { clients: clientCount } = this.#settings
-    const forwardedHeader = clientCount > 0 && {
-      'x-forwarded-for': `203.0.113.${this.#sent++ % clientCount}`,
-    }
+    const id = this.#recorder.idOf(sequence)
+    const kept = kind === 'upload' ? this.#tabs[chooseTab(this.#clock.nowMs())] : this.#keepAliveAgent
     return request({
       host: hostname.replace(/^\[(.*)\]$/, '$1'),
       ...(port === '' ? {} : { port }),
-      method,
-      path: `${pathname}${search}${search === '' ? '?' : '&'}id=${id}`,
-      agent: isKeepAlive ? this.#keepAliveAgent : false,
+      method: isPost(kind) ? 'POST' : 'GET',
+      path: buildPath(this.#url, id),
+      agent: isKeepAlive ? kept : false,
       headers: {
-        'x-ledger-id': id,
-        ...(method === 'POST' ? { 'content-length': 0 } : {}),
-        ...forwardedHeader,
+        ...buildHeaders(this.#settings, id, sequence),
+        ...(isPost(kind) && { 'content-length': kind === 'upload' ? UPLOAD.length : 0 }),
       },
       ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
     })
-  }
-
-  #readResponse(
-    response: http.IncomingMessage,
-    id: string,
-    finish: (outcome: Outcome) => void,
-    fail: (failure: Error) => void,
-  ): void {
-    let body = ''
-    response.setEncoding('utf8')
-    response.on('data', (text: string) => {
-      body += text
-      if (body.length > RESPONSE_BYTES_MAX) response.destroy(new Error('the response is too long'))
-    })
-    response.on('error', fail)
-    response.on('end', () => finish(this.#classifyResponse(response, body, id)))
-  }
-
-  #classifyResponse(response: http.IncomingMessage, body: string, id: string): Outcome {
-    const server = getHeader(response, this.#settings.serverHeader)
-    const { statusCode = 0 } = response
-    if (statusCode < 200 || statusCode > 399) return errorOutcome(statusCode, server)
-    if (this.#settings.echo && !body.includes(id))
-      return { kind: 'bad', error: 'response to another request', mayHaveRun: false, server }
-    return { kind: 'good', server }
   }
 }
 

@@ -1,5 +1,6 @@
 import { once } from 'node:events'
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
+import { constants, createServer as createHttp2Server, type ServerHttp2Stream } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { expect, test, vi } from 'vitest'
 import { seededRandom, systemClock } from '../../base/tools/index.ts'
@@ -140,4 +141,31 @@ test('requests sent to a site that stops responding count as lost, even if other
   await vi.waitUntil(() => load.stats().unsent > 0, LONG_TIMEOUT)
   const stats = await load.stop()
   expect(listFailureReasons(stats)).toContain(`${stats.sent} requests were lost`)
+})
+
+test('over HTTP/2, a refused request is sent again, and one whose response is reset counts as lost', async () => {
+  const seen = new Map<string, number>()
+  const sizes = new Set<number>()
+  const server = createHttp2Server().on('stream', async (stream: ServerHttp2Stream, headers) => {
+    const id = String(headers['x-ledger-id'])
+    seen.set(id, (seen.get(id) ?? 0) + 1)
+    stream.on('error', () => undefined)
+    if (seen.get(id) === 1) return stream.close(constants.NGHTTP2_REFUSED_STREAM)
+    sizes.add(Number(headers['content-length']))
+    await once(stream.resume(), 'end')
+    stream.respond({ 'x-server': 'web-1' })
+    if (seen.size % 5 > 0) stream.end(id)
+    else stream.write(id, () => stream.destroy(new Error('crash')))
+  })
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`
+  const config = { url, rates: { http2: 100 }, timeoutMs: LONG_TIMEOUT.timeout, echo: true }
+  const load = startLoad(config, deps)
+  await vi.waitUntil(() => load.stats().good > 10 && load.stats().lost > 0, LONG_TIMEOUT)
+  const stats = await load.stop()
+  await server[Symbol.asyncDispose]()
+  expect(new Set(seen.values())).toEqual(new Set([2]))
+  expect(sizes).toEqual(new Set([0, 32_768]))
+  expect(stats.good + stats.lost).toBe(stats.sent)
+  expect(new Set(stats.failures.map(({ what }) => what))).toEqual(new Set(['ERR_HTTP2_STREAM_ERROR']))
 })

@@ -4,6 +4,7 @@ import { LagMeter, type ProcessLag } from '../lag-meter.ts'
 import { RequestPacer } from '../request-pacer.ts'
 import { type LoadStats, type Outcome, type Reconciliation, RequestLog } from '../request-log.ts'
 import { HttpClients } from './http-clients.ts'
+import { Http2Clients } from './http2-clients.ts'
 import { type LoadConfig, withDefaults } from './load-config.ts'
 import type { RequestRecorder } from './recorder.ts'
 import { SocketClients } from './socket-clients.ts'
@@ -38,6 +39,7 @@ export class LoadGenerator implements AsyncDisposable {
   readonly #lagMeter: LagMeter
   readonly #paces: readonly (readonly [RequestKind, RequestPacer])[]
   readonly #http: HttpClients
+  readonly #http2: Http2Clients
   readonly #sockets: SocketClients | undefined
   /**
    * For each request, how long this process had stalled in total when the request was sent. The key is
@@ -61,6 +63,7 @@ export class LoadGenerator implements AsyncDisposable {
     ])
     const recorder = this.#newRecorder(deps.onEnd)
     this.#http = new HttpClients(settings, { clock, recorder })
+    this.#http2 = new Http2Clients(settings, { clock, recorder })
     if (rateOf('websocket') > 0)
       this.#sockets = new SocketClients(rateOf('websocket'), settings, { clock, random, recorder })
     signal?.addEventListener('abort', () => this.#abort(), {
@@ -90,6 +93,7 @@ export class LoadGenerator implements AsyncDisposable {
    */
   setTargetUrl(url: string): void {
     this.#http.setTargetUrl(url)
+    this.#http2.setTargetUrl(url)
     this.#sockets?.setTargetUrl(url)
   }
 
@@ -170,7 +174,7 @@ export class LoadGenerator implements AsyncDisposable {
    */
   async stop(): Promise<LoadStats> {
     this.#stopping.abort()
-    this.#stopped ??= Promise.all([this.#http.stop(), this.#sockets?.stop()])
+    this.#stopped ??= Promise.all([this.#http.stop(), this.#http2.stop(), this.#sockets?.stop()])
     await this.#stopped
     return this.stats()
   }
@@ -183,6 +187,7 @@ export class LoadGenerator implements AsyncDisposable {
   #abort(): void {
     this.#stopping.abort()
     this.#http.abort()
+    this.#http2.abort()
     this.#sockets?.abort()
   }
 
@@ -194,6 +199,7 @@ export class LoadGenerator implements AsyncDisposable {
     for (const [kind, pace] of this.#paces) {
       for (let count = pace.takeDueRequests(nowMs, this.rateFactor); count > 0; count--) {
         if (kind === 'websocket') this.#sockets?.send()
+        else if (kind === 'http2') this.#http2.send()
         else this.#http.send(kind)
       }
     }

@@ -35,7 +35,10 @@ export function isLocalResourceError({ code = '' }: { readonly code?: string }):
 }
 
 /** Returns the value of a response header, or undefined if the header is missing. */
-export function getHeader({ headers }: IncomingMessage, name: string): string | undefined {
+export function getHeader(
+  { headers }: Pick<IncomingMessage, 'headers'>,
+  name: string,
+): string | undefined {
   const value = headers[name]
   return typeof value === 'string' ? value : undefined
 }

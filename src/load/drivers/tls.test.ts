@@ -2,7 +2,7 @@
 import { execFileSync } from 'node:child_process'
 import { once } from 'node:events'
 import { mkdtempSync, readFileSync, rmSync } from 'node:fs'
-import { createServer } from 'node:https'
+import { createSecureServer } from 'node:http2'
 import type { AddressInfo } from 'node:net'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -34,8 +34,10 @@ function selfSigned(): { key: Buffer; cert: Buffer } {
 }
 
 test('all kinds of requests work over TLS, and a self-signed certificate is accepted only if `insecure` is set', async () => {
-  const server = createServer(selfSigned(), (_request, response) => response.end('good'))
-  const sockets = new WebSocketServer({ server, path: '/ws' })
+  const server = createSecureServer({ ...selfSigned(), allowHTTP1: true }, (request, response) =>
+    request.resume().on('end', () => response.end('good')),
+  )
+  const sockets = new WebSocketServer({ server: server as never, path: '/ws' })
   sockets.on('connection', socket => socket.on('message', data => socket.send(String(data as Buffer))))
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `https://127.0.0.1:${(server.address() as AddressInfo).port}/?a=b`
@@ -43,7 +45,7 @@ test('all kinds of requests work over TLS, and a self-signed certificate is acce
   const stats = []
   for (const insecure of [true, false]) {
     const load = startLoad({ url, rates, insecure }, { clock: systemClock, random: seededRandom(5) })
-    while (load.stats().sent < 60) await new Promise(resolve => setImmediate(resolve))
+    while (load.stats().sent < 100) await new Promise(resolve => setImmediate(resolve))
     stats.push(await load.stop())
   }
   const [accepted, refused] = stats
@@ -51,6 +53,5 @@ test('all kinds of requests work over TLS, and a self-signed certificate is acce
   expect(Object.keys(accepted?.kinds ?? {})).toEqual([...KINDS])
   expect(refused).toMatchObject({ good: 0, lost: refused?.sent })
   expect(refused?.failures[0]?.what).toMatch('DEPTH_ZERO_SELF_SIGNED_CERT')
-  server.closeAllConnections()
   await new Promise(done => server.close(done))
 })
