@@ -8,6 +8,15 @@ import { triedServersExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
 import { BODY_LENGTH } from './client-protection.ts'
 
 /**
+ * The HTTP/2 flow control window, which is how much a client or a server can send per round trip. It
+ * allows 335 Mbit/s at a round trip of 50 ms, whereas the 64 kB of HAProxy 2.6 allow only 10 Mbit/s.
+ * The window costs HAProxy no memory, because unread data waits in the kernel's socket buffer, as it does
+ * with HTTP/1. A larger window would make other streams wait longer behind an upload to a slow server.
+ */
+const H2_WINDOW_BYTES = 2 * 2 ** 20
+
+
+/**
  * The part that both built-in templates start with: the global settings, the defaults and the HTTP
  * frontends. The notes below apply to the templates as a whole.
  *
@@ -56,6 +65,7 @@ global
     hard-stop-after {{settings.oldWorkerMs}}ms
 {{/if}}
     httpclient.ssl.verify none
+    tune.h2.initial-window-size ${H2_WINDOW_BYTES}
 {{#if settings.accessLog}}
     log stdout len 4096 format raw local0
 {{/if}}
@@ -368,6 +378,14 @@ const QUEUE_SERVER = `
 {{/if}}`
 
 /**
+ * Lets requests share connections to the servers. HAProxy stops reading a whole HTTP/2 connection while
+ * one of its streams waits for a slow client. With `safe`, such a connection only carries the streams
+ * of one client at a time.
+ */
+const REUSE = `
+    http-reuse {{#if h2}}safe{{else}}always{{/if}}`
+
+/**
  * The settings for requests that must not be executed twice. Each request gets a new connection,
  * because an idle connection may be dead if its host is gone or the server is just closing it. With
  * `reuse_unsafe`, idle connections are kept, but for less time than applications keep them
@@ -385,8 +403,7 @@ const UNSAFE = `
     retry-on {{retryOnUnsafe}}
 {{#each watchLinesUnsafe}}
     {{this}}
-{{/each}}
-    http-reuse always
+{{/each}}${REUSE}
     default-server {{#if settings.reuse_unsafe}}pool-purge-delay 100ms{{else}}pool-max-conn 0{{/if}}
 .if version_before(3.0)
     default-server sni ${triedServersExpression('{{name}}', 1)}
@@ -423,8 +440,7 @@ const RETRYABLE = `
 {{#each watchLines}}
     {{this}}
 {{/each}}
-{{#if settings.retries.attempts}}
-    http-reuse always
+{{#if settings.retries.attempts}}${REUSE}
 {{/if}}
 {{#unless serverOptions}}
     http-request set-var(txn.muster_own) rand
