@@ -229,24 +229,86 @@ test('a POST runs only once if the application responds with 425, the status tha
   expect([await secondRequest(site.http, '/425', '--data', 'x'), runsOf('/425')]).toEqual(['425', 1])
 })
 
-test('early hints give a request at most one more attempt', async () => {
-  const { servers, failures, runsOf } = await application(2)
-  const site = await siteWith(servers)
-  for (const path of ['/close', '/425', '/500'])
+/** Starts `application`, with paths such as `/hint/close` that send two interim responses first. */
+async function applicationWithHints(serverCount: number) {
+  const started = await application(serverCount)
+  const { failures } = started
+  failures['/ok'] = (_, response) => response.end()
+  failures['/stream'] = (_, response) => response.flushHeaders()
+  for (const [path, fail] of Object.entries(failures))
     failures[`/hint${path}`] = (request, response) => {
       response.writeEarlyHints({ link: '</a.css>; rel=preload' })
-      setTimeout(() => failures[path]?.(request, response), 50)
+      setTimeout(() => response.writeProcessing(), 10)
+      setTimeout(() => fail(request, response), 20)
     }
-  const runsAfter = async (url: string, ...options: string[]) => {
-    await secondRequest(site.http, url, ...options)
-    return runsOf(url)
+  return started
+}
+
+test('a POST runs once and is logged, however its server fails after sending early hints', async () => {
+  const { servers, runsOf } = await applicationWithHints(2)
+  // HAProxy 3 only closes the client's connection if it reused the connection to the server.
+  const site = await siteWith(servers, { pools: { web: { reuse_unsafe: true, outliers: false } } })
+  const bodies = {
+    form: ['--data', 'x=1'],
+    json: ['--json', '{}'],
+    upload: ['--data', 'x'.repeat(100_000)],
   }
-  expect(await secondRequest(site.http, '/hint/500', '--data', 'x')).toBe('500')
-  expect(await runsAfter('/hint/close?post', '--data', 'x')).toBe(1)
-  // HAProxy 2.x doesn't retry at all after an early hint.
-  expect(await runsAfter('/hint/425', '--data', 'x')).toBeLessThanOrEqual(2)
-  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(3)
-  expect(await runsAfter('/hint/close')).toBeLessThanOrEqual(5)
+  const statuses = { '/ok': 200, '/close': 502, '/reset': 502, '/junk': 502, '/425': 425, '/500': 500 }
+  const expected: number[] = []
+  for (const scheme of ['http', 'https'] as const)
+    for (const [name, options] of Object.entries(bodies))
+      for (const [path, status] of Object.entries(statuses)) {
+        const url = `/hint${path}?${scheme}-${name}`
+        const answered = await secondRequest(site[scheme], url, ...options)
+        expect([url, answered, runsOf(url)]).toEqual([url, `${status}`, 1])
+        expected.push(status)
+      }
+  const logged = () =>
+    site.requests().flatMap(({ method, status }) => (method === 'POST' ? status : []))
+  await until(() => logged().length === expected.length)
+  expect(logged().toSorted((a, b) => a - b)).toEqual(expected.toSorted((a, b) => a - b))
+})
+
+test('after early hints, a POST still gets the start of a stream, or a 504 if its server hangs', async () => {
+  const { servers } = await applicationWithHints(1)
+  const site = await siteWith(servers, {
+    pools: { web: { hold: { time: '1s' }, timeouts: { server: '3s' } } },
+  })
+  const stream = await fetch(`${site.http}/hint/stream`, { method: 'POST', body: 'x' })
+  expect(stream.status).toBe(200)
+  await stream.body?.cancel()
+  const hung = ['--data', '--json'].map(option => secondRequest(site.http, '/hint/slow', option, '{}'))
+  expect(await Promise.all(hung)).toEqual(['504', '504'])
+})
+
+test("a POST gets its response even if its headers and early hints don't fit in HAProxy's buffer together", async () => {
+  const link = `</${'a'.repeat(9_000)}.css>; rel=preload`
+  const servers = await serversWith(1, (_, response) => {
+    response.writeEarlyHints({ link })
+    setTimeout(() => response.setHeader('link', link).end(), 20)
+  })
+  const site = await siteWith(servers)
+  const posts = ['--data', '--json'].map(option => curl(...STATUS, option, '{}', site.http))
+  expect(await Promise.all(posts)).toEqual(['200 ', '200 '])
+})
+
+test('early hints do not give a GET more attempts', async () => {
+  const { servers, runsOf } = await applicationWithHints(2)
+  const site = await siteWith(servers)
+  await curl(`${site.http}/hint/close`)
+  // HAProxy 2 doesn't retry at all once it has passed on early hints.
+  expect(runsOf('/hint/close')).toBeLessThanOrEqual(2)
+})
+
+test("a GET's early hints reach the client before the response is ready", async () => {
+  const servers = await serversWith(1, (_, response) =>
+    response.writeEarlyHints({ link: '</a.css>; rel=preload' }),
+  )
+  const site = await siteWith(servers)
+  const socket = connect(site.port, new URL(site.http).hostname)
+  socket.write('GET / HTTP/1.1\r\nhost: a\r\n\r\n')
+  expect(String(await once(socket, 'data'))).toMatch(/^HTTP.1.1 103/)
+  socket.destroy()
 })
 
 test('a GET that merely coincided with two crashes can be retried again once it has succeeded', async () => {

@@ -297,7 +297,7 @@ const HAS_UNKNOWN_LENGTH =
  * HAProxy reads a small body, or the first 15 kB of a large one, before it connects to a server, so
  * that a slow client doesn't tie up one of the application's few workers. gRPC streams have no length,
  * and must not be buffered this way. While HAProxy waits for a body, it responds to
- * `Expect: 100-continue` itself, because a 100 from the server would end `muster_watch` too early.
+ * `Expect: 100-continue` itself, because `muster_watch` would hold back a 100 from the server.
  *
  * HAProxy sorts its queue by arrival time plus a priority offset. For LIFO order, the offset is -2
  * times the current time, which reverses the order. The time wraps around every 200 s, because HAProxy

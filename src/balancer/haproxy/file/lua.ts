@@ -67,6 +67,12 @@ export const UPLOAD_TIMEOUT_MS = 62_000
 const UPLOAD_BYTES_PER_MS = 4
 
 /**
+ * Interim responses are passed on once less than this much of HAProxy's buffer is free, because HAProxy
+ * would otherwise stop reading before the final response.
+ */
+const INTERIM_ROOM_BYTES_MIN = 2_048
+
+/**
  * Once this many of a request's connection attempts have failed, the Lua script marks dead servers as
  * down, as HAProxy's `error-limit` does.
  */
@@ -175,27 +181,55 @@ local function is_last_server(txn, ip)
   return txn.f:nbsrv(txn.f:be_name()) <= 1 and not avoided_hosts[host_key(txn, ip)]
 end
 
--- Waits for the server's response. Responds with 502 if the server closes the connection instead and
--- the request must not be retried. Without this action, HAProxy would either retry the request or close
--- the client's connection, which makes a browser retry it. A plain \`return\` lets HAProxy handle the
--- request as usual.
+local function is_interim(status)
+  return status < 200 and status ~= 101
+end
+
+-- Returns the status of the newest response in HAProxy's buffer. The \`status\` fetch only reads the
+-- oldest, which may be an interim (1xx) response.
+local function newest_status(txn)
+  local status = txn.f:status()
+  if not status or not is_interim(status) then return status end
+  for position = txn.f:internal_htx_nbblks() - 1, 0, -1 do
+    local code = txn.f:internal_htx_blk_start_line(tostring(position)):match('^%S+ (%d+)')
+    if code then return tonumber(code) end
+  end
+  return status
+end
+
+-- Makes HAProxy call the action again when the server sends something, or at the latest after
+-- \`wait_ms\`.
+local function keep_waiting(txn, since_ms, wait_ms)
+  txn:set_var('txn.muster_since', since_ms)
+  act.wake_time(wait_ms)
+  return act.YIELD
+end
+
+-- Waits for the server's final response. Responds with 502 if the server closes the connection instead
+-- and the request must not be retried. Without this action, HAProxy would either retry the request or
+-- close the client's connection, which makes a browser retry it. A plain \`return\` lets HAProxy handle
+-- the request as usual.
+--
+-- HAProxy only passes on an interim response once the action has returned, and doesn't call the action
+-- again afterward. On a request's last attempt, interim responses therefore wait for the final one.
 local function watch(txn, retries_max)
   local url = txn:get_var('txn.muster_url')
-  local status = txn.f:status()
+  local status = newest_status(txn)
   -- HAProxy would mistake the application's 425 for one from the request queue, and retry the request.
   if status == 425 then return answer(txn, 425, 'Too early.') end
+  if status and not is_interim(status) then return url and clear_suspect(txn, url) end
+  local has_interim = status ~= nil
   local is_suspect = (suspects[url] or 0) > now_ms()
   local may_retry = url and txn:get_var('txn.muster_sent') <= retries_max and not is_suspect
-  if status and status < 200 and status ~= 101 then
-    -- After an interim (1xx) response, Lua can't see how the attempt ends. HAProxy may therefore retry
-    -- even the last allowed attempt, so the script gives up if that extra attempt gets an interim
-    -- response too.
-    if txn:get_var('txn.muster_interim') then return give_up(txn, url) end
-    if not may_retry then txn:set_var('txn.muster_interim', 1) end
-    return
+  if has_interim and (may_retry or txn.f:internal_htx_free() < ${INTERIM_ROOM_BYTES_MIN}) then return end
+  if has_interim and txn.res:input() ~= txn:get_var('txn.muster_interim_bytes') then
+    -- Early hints are useless once they are late, and could leave no room for the final headers.
+    txn.http:res_del_header('link')
+    -- Each interim response restarts the server's timeout, as it does in HAProxy.
+    txn:set_var('txn.muster_interim_bytes', txn.res:input())
+    txn:unset_var('txn.muster_since')
   end
-  if status then return url and clear_suspect(txn, url) end
-  local may_excuse = url and not may_retry and not txn:get_var('txn.muster_excused')
+  local may_excuse = url and not may_retry and not has_interim and not txn:get_var('txn.muster_excused')
   local host = txn.f:bc_dst()
   -- HAProxy 2.8 doesn't report a connection reset, and closes the client's connection if Lua yields
   -- after one. A retry only returns to the same, dying server if that server is the last one in its
@@ -213,22 +247,22 @@ local function watch(txn, retries_max)
   local timeout_ms = txn.f:cur_server_timeout()
   local has_error = (txn.f:bc_err() or 0) ~= 0
   local length = txn:get_var('txn.muster_length')
+  -- If the wait ends while the connection is open, the server sent something that is not a response.
+  -- After an interim response, the wait continues until it is clear that \`timeout server\` won't end it.
+  local is_over = since_ms and (not has_interim or time_ms - since_ms > timeout_ms + 1000)
   if length and timeout_ms == txn.f:be_tunnel_timeout() and txn.res:may_recv() and not has_error then
     -- The request has the long timeout of a stream, so the script has to limit the wait for the
     -- response headers.
     local limit_ms = txn.f:be_server_timeout()
     if is_upload then limit_ms = math.max(limit_ms, ${UPLOAD_TIMEOUT_MS}) + length // ${UPLOAD_BYTES_PER_MS} end
-    -- On the second call, either the time limit has passed or the server sent an invalid response.
-    if since_ms then return time_ms - since_ms > limit_ms - 20 and answer(txn, 504) end
-    txn:set_var('txn.muster_since', time_ms)
-    act.wake_time(limit_ms)
-    return act.YIELD
+    local waited_ms = time_ms - (since_ms or time_ms)
+    if waited_ms > limit_ms - 20 then return answer(txn, 504) end
+    if is_over then return end
+    return keep_waiting(txn, time_ms - waited_ms, limit_ms - waited_ms)
   end
   if txn.res:may_recv() and not has_error then
-    if since_ms then return end -- the server sent something that is not a valid response
-    txn:set_var('txn.muster_since', time_ms)
-    act.wake_time(is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
-    return act.YIELD
+    if is_over then return end
+    return keep_waiting(txn, since_ms or time_ms, is_upload and txn.f:be_tunnel_timeout() or timeout_ms + 1000)
   end
   -- If HAProxy has stopped reading the request although the buffer isn't full, the client has
   -- disconnected.
