@@ -14,6 +14,7 @@ import {
 import type { HaproxyControl } from './drivers/haproxy-control.ts'
 import { listBindAddresses } from './file/config-structure.ts'
 import { isStatisticsPage } from './file/missing-settings.ts'
+import { isOldWorkersSection } from './file/old-workers.ts'
 import { NO_SITE_POOL, poolOf } from '../pool/index.ts'
 import type { ServerLayout } from './plan/layout.ts'
 
@@ -26,6 +27,7 @@ const TABLES = [CLIENTS_TABLE, STREAMS_TABLE, TURNS_TABLE, LIMITED_TABLE, REFUSE
  * else the backend's name.
  * @returns undefined for backends whose requests are not counted:
  * - the dashboard, Muster's stick tables, Muster's own requests and `NO_SITE_POOL`
+ * - the backends that forward to the current worker, which counts those requests
  * - a statistics page, because it responds to a browser's request for `/favicon.ico` with 503
  */
 export function resolveBackendPool(
@@ -35,7 +37,7 @@ export function resolveBackendPool(
 ): string | undefined {
   const name = poolOf(backend)
   if (name === NO_SITE_POOL || name === OWN_REQUESTS || TABLES.includes(name)) return undefined
-  if (name.startsWith(RATE_TABLE)) return undefined
+  if (name.startsWith(RATE_TABLE) || isOldWorkersSection(backend)) return undefined
   if (layout.hasPool(name)) return name
   const pool = layout.staticServers()?.poolOf(backend)
   if (pool !== undefined) return pool

@@ -534,7 +534,7 @@ test('a stopped HAProxy leaves no sockets behind', async () => {
     const names = await readdir(config.runDir, { recursive: true })
     return [...new Set(names.map(name => basename(name)))].filter(name => name.endsWith('.sock'))
   }
-  expect(await sockets()).toHaveLength(4) // HAProxy's two control sockets, the tarpit and the queue.
+  expect(await sockets()).toHaveLength(5) // Two control sockets, the tarpit, the queue, and one for old workers.
   await balancer.stop({ keepHaproxy: false })
   expect(await sockets()).toEqual([])
 })

@@ -2,15 +2,16 @@ import { type IncomingMessage, request as send, type ServerResponse } from 'node
 import { pipeline } from 'node:stream'
 import type { Clock, Timer } from '../../../base/tools/index.ts'
 
-interface CompleteRequest {
+interface ReceivedRequest {
   readonly request: IncomingMessage
   readonly response: ServerResponse
+  /** The part of the body that has been read. Any remainder is streamed from `request`. */
   readonly body: Buffer
 }
 
 export interface ForwardLimits {
   readonly connectMs: number
-  /** The maximum time between connecting and the first byte of the response. */
+  /** The maximum time between the end of the request and the first byte of the response. */
   readonly responseMs: number
 }
 
@@ -45,7 +46,7 @@ const HOP_BY_HOP = 'connection keep-alive proxy-connection te trailer transfer-e
  * Forwards a request to `ip:port` over a new connection, and streams the response back to the client.
  */
 export function forward(
-  { request, response, body }: CompleteRequest,
+  { request, response, body }: ReceivedRequest,
   address: string,
   limits: ForwardLimits,
   clock: Clock,
@@ -75,12 +76,18 @@ export function forward(
       socket.once('connect', () => {
         failure = 'lost'
         timer.cancel()
-        timer = clock.after(limits.responseMs, () => {
-          failure = 'late'
-          abort()
-        })
+        // Only read the remainder now, so that the request stays intact if connecting fails.
+        serverRequest.write(body)
+        request.pipe(serverRequest)
       }),
     )
+    serverRequest.on('finish', () => {
+      if (response.headersSent) return
+      timer = clock.after(limits.responseMs, () => {
+        failure = 'late'
+        abort()
+      })
+    })
     serverRequest.on('response', answer => {
       timer.cancel()
       if (!relayResponse(answer, response, () => finish('done'))) abort()
@@ -90,7 +97,6 @@ export function forward(
       if (response.destroyed) finish('done')
       else if (!response.headersSent) finish(failure) // once headers are sent, `relayResponse` calls `finish`
     })
-    serverRequest.end(body)
   })
 }
 
@@ -123,7 +129,9 @@ function requestHeaders(request: IncomingMessage, body: Buffer): string[] {
   const { 'content-length': length, 'transfer-encoding': encoding } = request.headers
   const hasBody = length !== undefined || encoding !== undefined
   const headers = listEndToEndHeaders(request, ['content-length', 'expect', WORKER_PID_HEADER])
-  if (hasBody) headers.push('content-length', String(body.length))
+  const totalLength = request.readableEnded ? String(body.length) : length
+  if (hasBody && totalLength !== undefined) headers.push('content-length', totalLength)
+  else if (hasBody) headers.push('transfer-encoding', 'chunked')
   return [...headers, 'connection', 'close']
 }
 

@@ -1,5 +1,5 @@
-import { readFile, rm, stat } from 'node:fs/promises'
-import { dirname } from 'node:path'
+import { readdir, readFile, rm, stat } from 'node:fs/promises'
+import { dirname, join } from 'node:path'
 import {
   type Clock,
   type Log,
@@ -17,6 +17,7 @@ import {
 } from '../file/attachments.ts'
 import { listBindAddresses, parseStructure, type ConfigStructure } from '../file/config-structure.ts'
 import { poolMarkCommand, type PoolMark } from '../file/lua.ts'
+import { OLD_WORKERS_SOCKET } from '../file/old-workers.ts'
 import { extractMapEntries } from '../file/domain-maps.ts'
 import {
   assertSuccess,
@@ -519,7 +520,13 @@ export class HaproxyControl {
    */
   async removeSockets(): Promise<void> {
     const { admin, master, peers, tarpit } = this.#paths
-    await Promise.all([admin, master, peers, tarpit].map(path => rm(path, { force: true })))
+    const directory = dirname(tarpit)
+    const forOldWorkers = (await readdir(directory).catch(() => []))
+      .filter(name => name.startsWith(OLD_WORKERS_SOCKET))
+      .map(name => join(directory, name))
+    await Promise.all(
+      [admin, master, peers, tarpit, ...forOldWorkers].map(path => rm(path, { force: true })),
+    )
   }
 
   /**

@@ -130,6 +130,8 @@ const WAITING_BYTES_MAX = 96 * 2 ** 20
  * needed 14 KB for a request and its connection.
  */
 const OVERHEAD_BYTES = 16_384
+/** How much of a body Node.js may buffer after the queue has stopped reading it. */
+const UNREAD_BYTES = 128 * 1024
 /**
  * The size of the kernel's queue for new connections. If that queue is full, HAProxy's connection
  * attempt fails and uses up a retry.
@@ -172,6 +174,11 @@ interface HeldRequest {
   /** The client's address, from `X-Forwarded-For`. */
   readonly client: string
   readonly chunks: Buffer[]
+  /**
+   * True if the request is too large for HAProxy to retry. The rest of its body stays unread until the
+   * queue forwards it.
+   */
+  isLarge: boolean
   attempts: number
   /**
    * The earliest time for the next attempt to forward the request, in milliseconds on the monotonic
@@ -186,7 +193,7 @@ interface HeldRequest {
  * Holds requests while their pool has no server. HAProxy sends them here because the queue is each
  * pool's `backup` server, named `muster_queue`. Once a real server is up, the queue responds with 425,
  * which makes HAProxy retry the request. A request gets a 503 with `Retry-After` if it waits too long,
- * if too many requests are waiting, or if it is too large for HAProxy to retry.
+ * or if too many requests are waiting.
  *
  * While a pool's first server is starting, a request can wait longer than `timeouts.server`. It gets a
  * 425 before that timeout, and HAProxy sends it here again. HAProxy's `retries` setting limits the total
@@ -194,8 +201,9 @@ interface HeldRequest {
  *
  * An old worker from before a reload doesn't know about new servers, so after a 425 it would just send
  * the request back to the queue. The queue therefore forwards such a request itself, to one of the new
- * worker's servers. If that server can't be reached, the request keeps waiting. If the server closes
- * the connection without responding, a request with a safe method is retried once.
+ * worker's servers. It does the same with a request that is too large for HAProxy to retry. If that
+ * server can't be reached, the request keeps waiting. If the server closes the connection without
+ * responding, a small request with a safe method is retried once.
  */
 export class RequestQueue {
   /** These listeners are called with the pool's name whenever a request begins to wait. */
@@ -403,8 +411,8 @@ class PoolQueue {
     const due = [...this.waiting].filter(({ notBeforeMs }) => notBeforeMs <= nowMs)
     for (const held of due.slice(0, RELEASE_BATCH_MAX)) {
       // The queue has to forward these requests itself, because an old worker doesn't know the new
-      // servers, and a retry by HAProxy can't switch to a renamed pool.
-      if (target !== this.pool || this.#isFromOldWorker(held, worker))
+      // servers, and HAProxy can neither switch to a renamed pool nor retry a large request.
+      if (target !== this.pool || held.isLarge || this.#isFromOldWorker(held, worker))
         this.#forwardOrRespond(held, addresses)
       else this.#respond(held, 425) // makes the current worker retry the request
     }
@@ -420,8 +428,8 @@ class PoolQueue {
   }
 
   /**
-   * Forwards a request to a server, once its body has arrived completely. Responds with 503 or 425 if
-   * the request can't be forwarded.
+   * Forwards a request to a server, once a small body has arrived completely. Responds with 503 or 425
+   * if the request can't be forwarded.
    */
   #forwardOrRespond(held: HeldRequest, addresses: readonly string[]): void {
     const { forwardLimits } = this.target
@@ -433,23 +441,25 @@ class PoolQueue {
       // a PID, the request may have come from the current worker, so respond with 425 to make it retry.
       const hasPid = !Number.isNaN(held.workerPid)
       this.#respond(held, hasPid ? 503 : 425)
-    } else if (held.request.readableEnded) void this.#forward(held, address, forwardLimits)
+    } else if (held.isLarge || held.request.readableEnded)
+      void this.#forward(held, address, forwardLimits)
   }
 
   async #forward(held: HeldRequest, address: string, limits: ForwardLimits): Promise<void> {
     this.waiting.delete(held)
     this.#forwardingCount++
     const { request, response, chunks } = held
-    const complete = { request, response, body: Buffer.concat(chunks) }
+    const received = { request, response, body: Buffer.concat(chunks) }
     // `forward` throws if Node.js rejects a header. The client then gets a 502, possibly after one
     // retry.
-    const result = await forward(complete, address, limits, this.#clock).catch(() => 'lost' as const)
+    const result = await forward(received, address, limits, this.#clock).catch(() => 'lost' as const)
     this.#forwardingCount--
     if (result === 'done') return
     if (result === 'late') return this.#respond(held, 504)
     const nowMs = this.#clock.nowMs()
     if (result === 'lost') {
-      if (held.wasLost || !SAFE_METHOD.test(request.method ?? '')) return this.#respond(held, 502)
+      const mayRetry = !held.wasLost && !held.isLarge && SAFE_METHOD.test(request.method ?? '')
+      if (!mayRetry) return this.#respond(held, 502)
       held.wasLost = true
     }
     if (this.#isClosed || nowMs >= held.untilMs) return this.#respond(held, 503)
@@ -510,6 +520,7 @@ class PoolQueue {
       workerPid: Number.parseInt(String(request.headers[WORKER_PID_HEADER]), 10),
       client: identifyClient(request),
       chunks: [],
+      isLarge: false,
       attempts: 0,
       notBeforeMs: 0,
       wasLost: false,
@@ -517,7 +528,6 @@ class PoolQueue {
     // The extra 2 bytes are for the `: ` after each name, and for the line break after each value.
     const headerBytes = request.rawHeaders.reduce((sum, text) => sum + text.length + 2, 0)
     let receivedBytes = (request.url ?? '').length + headerBytes
-    const bodyBytes = Number(request.headers['content-length'] ?? 0)
     this.#shared.bytes += OVERHEAD_BYTES + receivedBytes
     response.on('close', () => {
       this.waiting.delete(held)
@@ -525,21 +535,31 @@ class PoolQueue {
     })
     // Handled by the `close` event that follows.
     for (const stream of [request, response]) stream.on('error', () => undefined)
-    const isStopped = this.#shared.stoppedPools.has(this.pool.name)
-    if (isStopped || receivedBytes + bodyBytes > RETRYABLE_BYTES_MAX) return this.#respond(held, 503)
+    if (this.#shared.stoppedPools.has(this.pool.name)) return this.#respond(held, 503)
     this.waiting.add(held)
     if (this.waiting.size > this.pool.requestsMax) this.#refuseBusiestClientRequest()
     else if (this.#shared.bytes > WAITING_BYTES_MAX)
       this.#findLongestQueue().#refuseBusiestClientRequest()
     if (!this.waiting.has(held)) return
     this.waitedCount++
-    request.on('data', (chunk: Buffer) => {
+    const countBytes = (bytes: number) => {
+      receivedBytes += bytes
+      this.#shared.bytes += bytes
+    }
+    const stopReading = () => {
+      held.isLarge = true
+      request.pause().off('data', keep)
+      countBytes(UNREAD_BYTES)
+    }
+    const keep = (chunk: Buffer) => {
       if (response.closed) return // the request's memory is no longer being counted
-      receivedBytes += chunk.length
-      this.#shared.bytes += chunk.length
-      if (receivedBytes > RETRYABLE_BYTES_MAX) this.#respond(held, 503)
-      else held.chunks.push(chunk)
-    })
+      countBytes(chunk.length)
+      held.chunks.push(chunk)
+      if (receivedBytes > RETRYABLE_BYTES_MAX) stopReading()
+    }
+    request.on('data', keep)
+    if (receivedBytes + Number(request.headers['content-length'] ?? 0) > RETRYABLE_BYTES_MAX)
+      stopReading()
     this.#onWaiting()
   }
 

@@ -15,6 +15,34 @@ import { BODY_LENGTH } from './client-protection.ts'
  */
 const H2_WINDOW_BYTES = 2 * 2 ** 20
 
+const ACCESS_LOG = `{{#if ../settings.accessLog}}
+    log global
+    option dontlognull
+    log-format "{{../settings.accessLog}}"
+{{/if}}`
+
+const ROUTE_VARIABLES = `{{#if routes}}
+    http-request set-var(txn.muster_site) req.hdr(host),host_only
+    http-request set-var(txn.muster_unsafe) int(1) if !{ method GET HEAD OPTIONS } || { req.hdr(upgrade) -m found }
+    acl muster.unsafe var(txn.muster_unsafe) -m found
+{{/if}}`
+
+/** The rules with which a frontend chooses a request's backend. They need `ROUTE_VARIABLES`. */
+const ROUTES = `{{#each routes}}
+{{#each hosts}}
+    acl {{../id}}.host var(txn.muster_site) -i -m {{match}} {{value}}
+{{/each}}
+{{#each pathTests}}
+    acl {{../id}}.path {{this}}
+{{/each}}
+    use_backend {{pool}}.unsafe if muster.unsafe {{condition}}
+    use_backend {{pool}} if {{condition}}
+{{/each}}
+{{#if pool}}
+    use_backend {{pool}}.unsafe unless METH_GET or { method HEAD OPTIONS }
+    use_backend {{pool}}.unsafe if { req.hdr(upgrade) -m found }
+    default_backend {{pool}}
+{{/if}}`
 
 /**
  * The part that both built-in templates start with: the global settings, the defaults and the HTTP
@@ -32,6 +60,9 @@ const H2_WINDOW_BYTES = 2 * 2 ** 20
  * workers, which handle requests, run as a different user in a chroot, and can only open the sockets
  * inside it.
  *
+ * Old workers: A worker from before a reload forwards new requests to the current worker, through a
+ * second frontend with the same routes (see `old-workers.ts`).
+ *
  * HTTP client: Muster doesn't use the HTTP client that HAProxy provides for Lua scripts. The line
  * `httpclient.ssl.verify none` keeps HAProxy from reading all certificates in `/etc/ssl/certs` for that
  * client, which would take half the CPU time of every start, check and reload.
@@ -45,6 +76,7 @@ const H2_WINDOW_BYTES = 2 * 2 ** 20
  * - HAProxy can only retry a request that is entirely in its buffer, so it reads small requests
  *   completely before sending them.
  * - A larger request, or one of unknown length, waits inside HAProxy before it is read (`muster_wait`).
+ *   If it reaches the queue anyway, because of a reload or a crash, the queue forwards it to a server.
  * - If HAProxy can't retry a request, the client gets a 503 instead of the queue's 425.
  * - `abortonclose` ends the wait when the client disconnects. It is in `defaults` because frontends
  *   need it too.
@@ -134,11 +166,7 @@ frontend muster-stats
 frontend {{name}}
     bind {{bind}}
     option forwardfor
-{{#if ../settings.accessLog}}
-    log global
-    option dontlognull
-    log-format "{{../settings.accessLog}}"
-{{/if}}
+${ACCESS_LOG}
 {{#each limitLines}}
     {{this}}
 {{/each}}
@@ -166,27 +194,21 @@ frontend {{name}}
 {{#if ../dashboard.rule}}
     {{../dashboard.rule}}
 {{/if}}
-{{#if routes}}
-    http-request set-var(txn.muster_site) req.hdr(host),host_only
-    http-request set-var(txn.muster_unsafe) int(1) if !{ method GET HEAD OPTIONS } || { req.hdr(upgrade) -m found }
-    acl muster.unsafe var(txn.muster_unsafe) -m found
-{{/if}}
-{{#each routes}}
-{{#each hosts}}
-    acl {{../id}}.host var(txn.muster_site) -i -m {{match}} {{value}}
+${ROUTE_VARIABLES}
+{{#each oldWorkers.rules}}
+    {{this}}
 {{/each}}
-{{#each pathTests}}
-    acl {{../id}}.path {{this}}
-{{/each}}
-    use_backend {{pool}}.unsafe if muster.unsafe {{condition}}
-    use_backend {{pool}} if {{condition}}
-{{/each}}
-{{#if pool}}
-    use_backend {{pool}}.unsafe unless METH_GET or { method HEAD OPTIONS }
-    use_backend {{pool}}.unsafe if { req.hdr(upgrade) -m found }
-    default_backend {{pool}}
-{{/if}}
+${ROUTES}
 
+{{#if oldWorkers.sections}}
+{{#each oldWorkers.sections}}
+{{this}}
+{{/each}}
+${ACCESS_LOG}
+${ROUTE_VARIABLES}
+${ROUTES}
+
+{{/if}}
 {{/unless}}
 {{/each}}
 {{#if dashboard.backend}}
@@ -363,7 +385,7 @@ const ONLY_QUEUE_IS_UP = `{ nbsrv le 1 } { be_conn_free ge ${ONLY_QUEUE_CONNECTI
 const WAIT_RULES = `
 {{#if queue}}
     http-request lua.muster_wait {{holdMs}} if muster.upload ${ONLY_QUEUE_IS_UP}
-    http-request return status 503 default-errorfiles if muster.upload ${ONLY_QUEUE_IS_UP}
+    http-request return status 503 default-errorfiles if muster.upload !{ stopping } ${ONLY_QUEUE_IS_UP}
     http-request set-header x-muster-queue %pid if ${ONLY_QUEUE_IS_UP}
     http-response return status 503 default-errorfiles if { srv_name muster_queue } { res.hdr(x-muster-queue) -m found }
 {{#if sticky}}

@@ -327,7 +327,7 @@ export function classifyBinds(structure: ConfigStructure): 'always' | 'condition
   return unconditional.includes('bind') ? 'always' : 'conditional'
 }
 
-const FRONTEND_FOR_CLIENTS = /^(?:frontend|listen) (?!muster-(?:stats|tarpit)$)/
+const FRONTEND_FOR_CLIENTS = /^(?:frontend|listen) (?!muster-(?:stats$|tarpit$|old-workers\.))/
 const CONDITIONS = new Set(['.if', '.elif', '.else', '.endif'])
 const INNERMOST_IF = /\.if((?: (?!\.if|\.endif)\S+)*) \.endif/
 

@@ -31,6 +31,7 @@ import {
   redirectAclTests,
   splitRoutesAroundDomainMap,
 } from './domain-maps.ts'
+import { oldWorkerData } from './old-workers.ts'
 import { peersLines } from './peers.ts'
 import { protectionLines, rateTableLines, pathVariantAclTests } from './protections.ts'
 import { capacityLines, TURN_TABLE_LINES, clientThrottleLines } from './request-limits.ts'
@@ -202,6 +203,7 @@ function frontendData(
 ) {
   const binds = buildBindArguments(frontend, config)
   const isTcp = frontend.mode === 'tcp'
+  const userLines = findExtraLines(config.extra.frontends, name)
   return {
     settings: frontend,
     name: resolveFrontendName(name, config),
@@ -213,7 +215,7 @@ function frontendData(
     bind: binds.join('\n    bind '),
     binds,
     pool: frontend.pool,
-    extra: extraLines(findExtraLines(config.extra.frontends, name), `frontends.${name}`),
+    extra: extraLines(userLines, `frontends.${name}`),
     /**
      * Lines that keep a single IP address from using up all connections. They require
      * `settings.tableLines`.
@@ -224,6 +226,11 @@ function frontendData(
     /** Lines that replace the `X-Forwarded-*` headers sent by clients. */
     forwardedLines: forwardedHeaderLines(frontend, config),
     routes: routesData(frontend, config),
+    /**
+     * The `rules` and `sections` with which a worker from before a reload forwards new requests to the
+     * current worker. They require `settings.luaLines`.
+     */
+    oldWorkers: oldWorkerData(name, userLines ?? [], config),
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
     /**
@@ -499,6 +506,7 @@ function extraLines(lines: readonly string[] = [], setting: string): string[] {
   return lines.map(line => `${line} # ${EXTRA_SETTING}.${setting}`)
 }
 
+/**
 /**
  * Returns the `chroot`, `user` and `group` lines for HAProxy's workers, except for any that the user
  * already set in `balancer.extra`.

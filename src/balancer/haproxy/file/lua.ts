@@ -1,5 +1,6 @@
 import { type BalancerConfig, luaPath, ONLY_QUEUE_CONNECTIONS } from '../config/config.ts'
 import { AVOID_HOST_LUA, RESTORE_LINES, threeServerPoolRules } from './avoid-host.ts'
+import { FIND_WORKER_LUA } from './old-workers.ts'
 import { TURN_LUA } from './request-limits.ts'
 
 /** Returns the lines for the `global` section that load Muster's Lua script. */
@@ -295,15 +296,20 @@ local function watch(txn, retries_max)
 end
 
 -- Delays a request until a server is up. This works for a body of any size, because HAProxy hasn't read
--- the body yet.
+-- the body yet. An old worker never learns of a new server, so it stops waiting, and the request moves
+-- on to the request queue.
 local function wait(txn, wait_ms)
   local until_ms = now_ms() + wait_ms
   local starting = 'proc.muster_starting.' .. txn.f:be_name():match('^[^.]+'):gsub('%W', '_')
   local function may_wait() return now_ms() < until_ms or txn.f:date() < (txn:get_var(starting) or 0) end
-  while txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} and may_wait() do core.msleep(50) end
+  while txn.f:be_conn_free() >= ${ONLY_QUEUE_CONNECTIONS} and may_wait() and not is_true(txn.f:stopping()) do
+    core.msleep(50)
+  end
 end
 
 ${TURN_LUA}
+
+${FIND_WORKER_LUA}
 
 -- Marks the server of the previous attempt as down, until its next successful health check, once a
 -- request in \`POOL.unsafe\` has failed to connect several times. Otherwise the request could alternate

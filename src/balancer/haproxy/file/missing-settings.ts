@@ -6,6 +6,7 @@ import {
   workerSocketDirectory,
 } from '../config/config.ts'
 import { sectionName, type Section, type ServerLine, type ConfigStructure } from './config-structure.ts'
+import { isOldWorkersSection } from './old-workers.ts'
 
 /**
  * A problem with a custom template. Either the template lacks a line without which requests are lost
@@ -72,7 +73,7 @@ export function findMissingSettings(
  */
 const scanConfig = memoize((structure: ConfigStructure) => {
   const proxies = listProxySections(structure).filter(
-    ({ title }) => sectionName(title) !== OWN_REQUESTS,
+    ({ title }) => sectionName(title) !== OWN_REQUESTS && !isOldWorkersSection(sectionName(title)),
   )
   const backends = proxies.filter(({ servers }) => servers.length > 0)
   const frontends = proxies.filter(({ title }) => !title.startsWith('backend'))

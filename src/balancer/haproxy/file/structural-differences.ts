@@ -1,5 +1,6 @@
 import { joinNames } from '../../../base/tools/index.ts'
-import type { Section, ServerLine, ConfigStructure } from './config-structure.ts'
+import { type Section, sectionName, type ServerLine, type ConfigStructure } from './config-structure.ts'
+import { isOldWorkersSection } from './old-workers.ts'
 
 /**
  * Describes the differences between two configurations that need a reload. An empty result means that
@@ -7,6 +8,13 @@ import type { Section, ServerLine, ConfigStructure } from './config-structure.ts
  */
 export function listStructuralDifferences(running: ConfigStructure, wanted: ConfigStructure): string[] {
   if (running === wanted) return []
+  // The sections for old workers repeat a frontend's routes, so only name them if nothing else differs.
+  const isOriginal = ({ title }: Section) => !isOldWorkersSection(sectionName(title))
+  const reasons = listSectionDifferences(running.filter(isOriginal), wanted.filter(isOriginal))
+  return reasons.length > 0 ? reasons : listSectionDifferences(running, wanted)
+}
+
+function listSectionDifferences(running: ConfigStructure, wanted: ConfigStructure): string[] {
   const before = new Map(running.map(section => [section.title, section]))
   const after = new Map(wanted.map(section => [section.title, section]))
   const reasons: string[] = []
