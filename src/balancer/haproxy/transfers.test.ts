@@ -8,7 +8,7 @@ import { text } from 'node:stream/consumers'
 import { afterEach, expect, test } from 'vitest'
 import { until } from '../../../test/harness/wait.ts'
 import { endAll, endings, freshPort, web } from '../../../test/support/drivers/haproxy-rig.ts'
-import { serversWith, SITE_IP, siteWith } from '../../../test/support/drivers/site.ts'
+import { curl, serversWith, SITE_IP, siteWith } from '../../../test/support/drivers/site.ts'
 
 afterEach(endAll)
 
@@ -129,3 +129,18 @@ test("a client that stops reading a download from an HTTP/2 server does not bloc
   expect(await text(browserOf(site.https).request({ ':path': '/' }))).toBe('page')
   expect(download.closed).toBe(false)
 })
+
+test.each(['--http1.1', '--http2'])(
+  'a request and a response with 500 headers each pass (curl %s)',
+  async protocol => {
+    const names = Array.from({ length: 500 }, (_, index) => `x-${index}`)
+    const servers = await serversWith(1, ({ headers }, response) => {
+      for (const name of names) response.setHeader(name, headers[name] ?? 'missing')
+      response.end()
+    })
+    const site = await siteWith(servers)
+    const headers = names.flatMap(name => ['--header', `${name}: sent`])
+    const response = await curl(protocol, '--include', ...headers, site.https)
+    expect(response.match(/^x-\d+: sent/gm)).toHaveLength(names.length)
+  },
+)

@@ -15,6 +15,12 @@ import { BODY_LENGTH } from './client-protection.ts'
  */
 const H2_WINDOW_BYTES = 2 * 2 ** 20
 
+/**
+ * The maximum number of headers in a request or a response. HAProxy's default is 101. With this many,
+ * real headers reach the size limit of 15 kB first.
+ */
+const HEADERS_MAX = 1_000
+
 const ACCESS_LOG = `{{#if ../settings.accessLog}}
     log global
     option dontlognull
@@ -97,6 +103,7 @@ global
     hard-stop-after {{settings.oldWorkerMs}}ms
 {{/if}}
     httpclient.ssl.verify none
+    tune.http.maxhdr ${HEADERS_MAX}
     tune.h2.initial-window-size ${H2_WINDOW_BYTES}
 {{#if settings.accessLog}}
     log stdout len 4096 format raw local0

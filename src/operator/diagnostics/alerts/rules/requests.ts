@@ -47,7 +47,7 @@ const CAUSES: Readonly<Record<RequestCause['code'], Pick<AlertType<Cause>, 'desc
   'response-refused': {
     description: ({ requests }) => say`${requests} got a 502, because HAProxy refused the response`,
     next: ({ pool }) =>
-      say`If the response headers are larger than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
+      say`If the response headers are larger than 15 kB, add tune.bufsize 32768 to balancer.extra.global. If there are more than 1,000 headers (100 with a template that lacks tune.http.maxhdr), raise tune.http.maxhdr. If the server speaks gRPC or TLS, set protocol or server_tls in balancer.pools.${pool}`,
   },
   'response-broken': {
     description: ({ requests }) => say`The server aborted its response to ${requests}`,
@@ -140,8 +140,8 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
     severity: 'info',
     summary: ({ node }) => say`HAProxy on ${node} refused oversized requests`,
     description: ({ refused }) =>
-      say`HAProxy refused ${count(refused, 'request')} in the last ten minutes for being too large or not valid HTTP. By default, request headers are limited to 15 kB`,
-    next: 'If users with large cookies get a 400, add tune.bufsize 32768 to balancer.extra.global',
+      say`HAProxy refused ${count(refused, 'request')} in the last ten minutes for being too large or not valid HTTP. By default, a request can have 15 kB of headers, and at most 1,000 headers (100 with a template that lacks tune.http.maxhdr)`,
+    next: 'If users with large cookies get a 400, add tune.bufsize 32768 to balancer.extra.global. To allow more headers, raise tune.http.maxhdr',
   },
   'connections-full': {
     topic: 'server',
