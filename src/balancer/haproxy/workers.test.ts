@@ -2,7 +2,7 @@
 // @module-tag system
 import { spawn } from 'node:child_process'
 import { existsSync, readFileSync, readlinkSync } from 'node:fs'
-import { chmod, writeFile } from 'node:fs/promises'
+import { chmod, readFile, writeFile } from 'node:fs/promises'
 import { request } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
@@ -109,6 +109,30 @@ listen web
     expect(await waiting).toEqual({ status: 200, body: '127.0.21.2' })
   },
 )
+test('a reload during which the master process died is not reported as a success', async () => {
+  const { start, config, haproxyProcess, port } = await rig({ reloadSpacingMs: 1 })
+  const balancer = await start()
+  const { server } = await web('127.0.21.2')
+  balancer.setServers([server])
+  await until(async () => (await get(port)).status === 200)
+  // The script kills the current master when it reloads. `haproxy -c` and the next master survive it.
+  const script = join(config.runDir, 'crash.lua')
+  const master = haproxyProcess.pid
+  await writeFile(
+    script,
+    `local pid, parent = io.open('/proc/self/stat'):read('a'):match('^(%d+) .*%) %S (%d+)')
+    if pid == '${master}' or parent == '${master}' then os.execute('kill -9 ${master} ' .. pid) end`,
+  )
+  const global = ['insecure-fork-wanted', `lua-load ${script}`]
+  const order = { actor: 'a test', causes: [] }
+  await expect(
+    balancer.apply({ ...config, extra: { ...config.extra, global } }, order),
+  ).rejects.toThrow('HAProxy exited during the reload')
+  // The restarted HAProxy has loaded the new file, so Muster must return it to the previous one.
+  await until(() => balancer.status().reloads === 1)
+  expect(await readFile(`${config.configPath}.loaded`, 'utf8')).not.toContain(script)
+  expect((await get(port)).status).toBe(200)
+})
 
 test('HAProxy can log to /dev/log, as most commonly copied configurations do', async () => {
   const defaults = ['log global', 'option httplog']

@@ -35,6 +35,7 @@ import {
   findHaproxy,
   type Haproxy,
   limitOldWorkers,
+  MasterRestartedError,
   type OldWorker,
   readBinaryId,
   readIfExists,
@@ -478,7 +479,7 @@ export class HaproxyControl {
    * re-executes its binary, so an HAProxy upgrade takes effect.
    * @returns the new worker's PID
    * @throws ConfigRefusedError, ReloadFailedError, BindError, HaproxyMissingError or
-   *   HaproxyTooOldError. The old worker and the old file stay in place.
+   *   HaproxyTooOldError. The old file stays in place, and so does the old worker unless HAProxy exited.
    */
   async reload(text: string, signal?: AbortSignal): Promise<number> {
     const before = this.fileText
@@ -497,6 +498,11 @@ export class HaproxyControl {
       await this.#saveLoadedConfig(workerPid, text)
       return workerPid
     } catch (failure) {
+      if (failure instanceof MasterRestartedError) {
+        // Record what the new worker loaded, because the restored file would suggest something else.
+        this.#recordWorkerAndConfig(failure.workerPid, text)
+        await this.#saveLoadedConfig(failure.workerPid, text)
+      }
       if (before !== undefined) await this.writeConfigUnchecked(before)
       throw failure
     }

@@ -210,10 +210,23 @@ export function parseProcesses(list: string, info: string): Processes {
   }
 }
 
+/** The master exited during a reload. Its supervisor started a new one, which loaded the new file. */
+export class MasterRestartedError extends ReloadFailedError {
+  readonly workerPid: number
+  constructor(workerPid: number) {
+    super(
+      'HAProxy exited during the reload, so the connections that were open were lost. It is running again. ' +
+        "To see why it exited, read the agent's log, and then try the change again",
+    )
+    this.workerPid = workerPid
+  }
+}
+
 /**
  * Makes the master reload its configuration file, and waits until a new worker is active.
  * @returns the new worker's PID
  * @throws ReloadFailedError if no new worker becomes active, in which case the old worker keeps running
+ * @throws MasterRestartedError
  */
 export async function reload(
   masterSocket: string,
@@ -229,6 +242,8 @@ export async function reload(
     const { failedReloads = 0, workerPid } = now ?? {}
     if (failedReloads > before.failedReloads)
       throw new ReloadFailedError('HAProxy could not load the new configuration')
+    if (workerPid !== undefined && now?.masterPid !== before.masterPid)
+      throw new MasterRestartedError(workerPid)
     const isNew = workerPid !== undefined && workerPid !== before.workerPid
     if (isNew && failedReloads === 0) return workerPid // a successful reload resets `failedReloads`
     await sleep(clock, RELOAD_POLL_MS, signal)
