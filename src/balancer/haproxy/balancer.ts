@@ -512,7 +512,7 @@ export class Balancer implements AsyncDisposable {
       // result.
       get missingSettings() {
         const { config, render } = reconciler.layout
-        const missing = findMissingSettings(control.loaded, config, server =>
+        const missing = findMissingSettings(control.loaded, config, control.version, server =>
           belongsToMember(server, parts),
         )
         const paths = render.unusedSettings ?? []

@@ -127,6 +127,7 @@ export const MISSING_SETTING_SENTENCES: Sentences<MissingSetting, 'setting'> = {
   'option idle-close-on-response': ({ setting }) =>
     say`${setting} is missing: every reload closes idle keep-alive connections, and requests that clients send on them at that moment fail`,
   'chroot {{settings.chroot}}': unreachableSocketText,
+  'chroot /': unreachableSocketText,
   'user haproxy': unreachableSocketText,
   unused: ({ paths }) => unusedSettingsText(Array.isArray(paths) ? paths : []),
 }

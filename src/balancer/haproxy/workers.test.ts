@@ -1,9 +1,10 @@
 /** Tests HAProxy's workers, which are the processes that handle requests. */
 // @module-tag system
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { existsSync, readFileSync, readlinkSync } from 'node:fs'
 import { chmod, readFile, writeFile } from 'node:fs/promises'
-import { request } from 'node:http'
+import { createServer, request } from 'node:http'
 import { join } from 'node:path'
 import { afterEach, expect, test } from 'vitest'
 import { endAll, endings, get, rig, web } from '../../../test/support/index.ts'
@@ -73,7 +74,7 @@ function askQueue(socketPath: string): Promise<number | undefined> {
   })
 }
 
-test.each(['user haproxy', 'user haproxy\n  chroot {{settings.chroot}}'])(
+test.each(['user haproxy\n  chroot /', 'user haproxy\n  chroot {{settings.chroot}}'])(
   'requests can wait for a server when a custom template contains: %s',
   async global => {
     const { start, config, port } = await rig()
@@ -109,6 +110,19 @@ listen web
     expect(await waiting).toEqual({ status: 200, body: '127.0.21.2' })
   },
 )
+
+test("requests can wait for a server if HAProxy runs as the agent's user", async () => {
+  const { config, haproxyProcess, port } = await rig({ max_connections: 100 })
+  await makeDirectories(config.runDir, config.configPath)
+  await writeFile(config.configPath, await preview(config, [])) // `config` has no `workerUser`
+  await using queue = createServer((_, response) => response.end('queued'))
+  await once(queue.listen(queuePath(config, 'web')), 'listening')
+  await haproxyProcess.start(buildHaproxySpec(config, (await findHaproxy()).path))
+  await until(async () => (await findMaster(socketPaths(config).master, systemClock)) !== undefined)
+  expect(await get(port)).toEqual({ status: 200, body: 'queued' })
+  queue.closeAllConnections()
+})
+
 test('a reload during which the master process died is not reported as a success', async () => {
   const { start, config, haproxyProcess, port } = await rig({ reloadSpacingMs: 1 })
   const balancer = await start()

@@ -507,13 +507,18 @@ function extraLines(lines: readonly string[] = [], setting: string): string[] {
 }
 
 /**
+ * Without a `chroot` line, HAProxy 3.5 moves its workers into an empty directory, where they can't reach
+ * the agent's sockets. Older versions fail on `chroot /` unless they run as root.
+ */
+const NO_CHROOT_LINES = ['.if version_atleast(3.5)', 'chroot /', '.endif']
+
 /**
  * Returns the `chroot`, `user` and `group` lines for HAProxy's workers, except for any that the user
  * already set in `balancer.extra`.
  */
 function workerPrivilegeLines(config: BalancerConfig): string[] {
-  if (config.workerUser === undefined) return []
   const isSetByUser = (keywords: RegExp) => config.extra.global.some(line => keywords.test(line))
+  if (config.workerUser === undefined) return isSetByUser(/^chroot\s/) ? [] : NO_CHROOT_LINES
   const lines = [
     isSetByUser(/^chroot\s/) ? '' : `chroot ${chrootPath(config)}`,
     isSetByUser(/^(?:user|uid)\s/) ? '' : 'user haproxy',

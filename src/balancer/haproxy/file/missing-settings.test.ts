@@ -11,7 +11,7 @@ const CONFIG = { runDir: '/run/muster' }
 
 test('the advice for an HTTP configuration lists missing settings, and servers without a health check', () => {
   expect(
-    findMissingSettings(site('http', ''), CONFIG).map(({ setting, servers }) => [
+    findMissingSettings(site('http', ''), CONFIG, '2.6.12').map(({ setting, servers }) => [
       setting.split(' ', 2).join(' '),
       servers,
     ]),
@@ -24,8 +24,8 @@ test('the advice for an HTTP configuration lists missing settings, and servers w
 })
 
 test('there is no HTTP advice for TCP backends, and no advice for servers with `no-check`', () => {
-  expect(findMissingSettings(site('tcp', 'check'), CONFIG)).toEqual([])
-  expect(findMissingSettings(site('tcp', 'no-check'), CONFIG)).toEqual([])
+  expect(findMissingSettings(site('tcp', 'check'), CONFIG, '2.6.12')).toEqual([])
+  expect(findMissingSettings(site('tcp', 'no-check'), CONFIG, '2.6.12')).toEqual([])
 })
 
 test("the response that a health check expects, and whether requests can be queued, are read from HAProxy's configuration", () => {
@@ -42,9 +42,9 @@ test("the response that a health check expects, and whether requests can be queu
 })
 
 test("the advice for a template says what to change if HAProxy cannot reach the request queue's socket", () => {
-  const adviceFor = (global: string) => {
+  const adviceFor = (global: string, version = '3.4.7-1') => {
     const file = `global\n  ${global}\nbackend web\n  server muster_queue unix@/run/muster/haproxy/queue.web.sock backup\n`
-    return findMissingSettings(parseStructure(file), CONFIG).map(({ setting }) => setting)
+    return findMissingSettings(parseStructure(file), CONFIG, version).map(({ setting }) => setting)
   }
   expect(adviceFor('chroot /var/lib/haproxy\n  user nobody')).toEqual([
     'chroot {{settings.chroot}}',
@@ -52,4 +52,7 @@ test("the advice for a template says what to change if HAProxy cannot reach the 
   ])
   expect(adviceFor('chroot /run/muster/chroot\n  user haproxy')).toEqual([])
   expect(adviceFor('daemon')).toEqual([])
+  for (const version of ['3.5.0', '3.10.1-1'])
+    expect(adviceFor('daemon', version)).toEqual(['chroot /'])
+  expect(adviceFor('chroot /', '3.5.0')).toEqual([])
 })

@@ -19,6 +19,7 @@ export interface MissingSetting {
     | 'check'
     | 'option idle-close-on-response'
     | 'chroot {{settings.chroot}}'
+    | 'chroot /'
     | 'user haproxy'
     | 'unused'
   /** The unused settings, such as `balancer.pools.web.sticky`. */
@@ -51,6 +52,7 @@ interface ProxySection extends Section {
 export function findMissingSettings(
   structure: ConfigStructure,
   config: Pick<BalancerConfig, 'runDir'>,
+  haproxyVersion: string,
   hasMember: (server: string) => boolean = () => true,
 ): MissingSetting[] {
   const { lacks, withoutCheck } = scanConfig(structure)
@@ -63,7 +65,7 @@ export function findMissingSettings(
   if (unchecked.length > 0) missing.push({ setting: 'check', servers: unchecked })
   if (lacks.idleClose) missing.push({ setting: 'option idle-close-on-response' })
   return usesQueue(structure, workerSocketDirectory(config))
-    ? [...missing, ...findMissingQueueSettings(structure, chrootPath(config))]
+    ? [...missing, ...findMissingQueueSettings(structure, chrootPath(config), haproxyVersion)]
     : missing
 }
 
@@ -91,16 +93,27 @@ const scanConfig = memoize((structure: ConfigStructure) => {
  * Finds a `chroot` or `user` setting in the `global` section that would keep HAProxy's workers from
  * opening the request queue's socket.
  */
-function findMissingQueueSettings(structure: ConfigStructure, chroot: string): MissingSetting[] {
+function findMissingQueueSettings(
+  structure: ConfigStructure,
+  chroot: string,
+  version: string,
+): MissingSetting[] {
   const lines = structure.find(({ title }) => title === 'global')?.lines ?? []
   const valueOf = (keyword: string) =>
     lines.find(line => line.startsWith(`${keyword} `))?.slice(keyword.length + 1)
   const missing: MissingSetting[] = []
+  if (valueOf('chroot') === undefined && chrootsByDefault(version))
+    missing.push({ setting: 'chroot /' })
   if (![undefined, '/', chroot].includes(valueOf('chroot')))
     missing.push({ setting: 'chroot {{settings.chroot}}' })
   if (![undefined, 'root', 'haproxy'].includes(valueOf('user')))
     missing.push({ setting: 'user haproxy' })
   return missing
+}
+
+/** Returns true for HAProxy 3.5 and later, whose workers move into an empty directory by default. */
+function chrootsByDefault(version: string): boolean {
+  return version.localeCompare('3.5', 'en', { numeric: true }) >= 0
 }
 
 const EXPECT = 'tcp-check expect '
