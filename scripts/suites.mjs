@@ -52,6 +52,7 @@ export const SUITES = {
     slowFiles('swarm', ['swarm']),
     slowFiles('traffic', ['demo', 'posts', 'restarts', 'status', 'traffic-scaling']),
     { ...script('test/slow', 'upgrade'), paths: ['test/slow/previous-version'] },
+    { name: 'upgrade-hosts', script: 'test/package/upgrade.sh' },
     ...['manual', 'fifty', 'serf-matrix', 'haproxy-matrix', 'debian-13'].map(name =>
       script('test/slow', name),
     ),
