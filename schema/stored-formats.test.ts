@@ -16,7 +16,8 @@ import {
 } from './stored-formats.ts'
 
 const root = new URL('../', import.meta.url)
-const pinned = readFormatDocument(FORMAT.number)!
+const pinned =
+  readFormatDocument(FORMAT.number) ?? expect.unreachable('the current format has no document')
 const STATE = 'apps/NAME/state.json'
 
 test("today's code reads everything that the pinned format describes (if not, see docs/internals/formats.md)", () => {
@@ -97,7 +98,8 @@ test.each([
     false,
   ],
 ])('%s is judged by whether old values stay readable', (_, old, next, isCompatible) => {
-  const describe = (schema: z.ZodType) => describeFormat({ file: schema }).files['file']!
+  const describe = (schema: z.ZodType) =>
+    describeFormat({ file: schema }).files['file'] ?? expect.unreachable()
   expect(findBreaks(describe(old), describe(next), 'file').length === 0).toBe(isCompatible)
 })
 

@@ -26,7 +26,7 @@ async function respond(request, response) {
   response.writeEarlyHints({ link: '</script.js>; rel=preload; as=script' })
   const headers = { 'content-type': request.headers['content-type'] }
   const form = await new Response(await buffer(request), { headers }).formData()
-  const result = form.get('item') ?? hash('sha256', await form.get('photo').bytes())
+  const result = form.has('item') ? Number(form.get('item')) : hash('sha256', await form.get('photo').bytes())
   return response.end(`<output>${result}</output>`)
 }
 

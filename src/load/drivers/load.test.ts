@@ -146,16 +146,18 @@ test('requests sent to a site that stops responding count as lost, even if other
 test('over HTTP/2, a refused request is sent again, and one whose response is reset counts as lost', async () => {
   const seen = new Map<string, number>()
   const sizes = new Set<number>()
-  const server = createHttp2Server().on('stream', async (stream: ServerHttp2Stream, headers) => {
+  let answered = 0
+  const server = createHttp2Server().on('stream', (stream: ServerHttp2Stream, headers) => {
     const id = String(headers['x-ledger-id'])
     seen.set(id, (seen.get(id) ?? 0) + 1)
     stream.on('error', () => undefined)
     if (seen.get(id) === 1) return stream.close(constants.NGHTTP2_REFUSED_STREAM)
     sizes.add(Number(headers['content-length']))
-    await once(stream.resume(), 'end')
-    stream.respond({ 'x-server': 'web-1' })
-    if (seen.size % 5 > 0) stream.end(id)
-    else stream.write(id, () => stream.destroy(new Error('crash')))
+    stream.resume().on('end', () => {
+      stream.respond({ 'x-server': 'web-1' })
+      if (++answered % 5 > 0) stream.end(id)
+      else stream.write(id, () => stream.destroy(new Error('crash')))
+    })
   })
   await once(server.listen(0, '127.0.0.1'), 'listening')
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}/`

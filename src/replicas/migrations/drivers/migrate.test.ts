@@ -213,7 +213,7 @@ test("a damaged release stops neither the check nor the migration of the host's 
 
 test("the snapshot of a removed application's volume doesn't change when the volume does", async () => {
   const host = unpackHost(0)
-  const copy = host.manifest.setAside.find(({ cause }) => cause === 'remove')!
+  const copy = host.manifest.setAside.find(({ cause }) => cause === 'remove') ?? expect.unreachable()
   // On one disk, format 0 made this copy with hard links.
   fs.linkSync(`${host.root}${copy.path}/orders.txt`, `${host.root}/in-the-volume`)
   await migrateState(host)
