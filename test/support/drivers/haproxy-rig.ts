@@ -1,3 +1,4 @@
+import { execFileSync } from 'node:child_process'
 import { mkdtemp, rm } from 'node:fs/promises'
 import {
   Agent,
@@ -40,6 +41,12 @@ let nextPort =
 /** A port that no other test of this run uses. */
 export function freshPort(): number {
   return nextPort++
+}
+
+/** Returns true if the HAProxy in PATH has this version, such as `3.3`, or a later one. */
+export function isHaproxyAtLeast(version: string): boolean {
+  const [, installed = ''] = /version (\S+)/.exec(execFileSync('haproxy', ['-v']).toString()) ?? []
+  return installed.localeCompare(version, 'en', { numeric: true }) >= 0
 }
 
 export interface Rig {

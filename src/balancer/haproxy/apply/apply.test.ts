@@ -6,6 +6,7 @@ import { connect } from 'node:net'
 import { dirname, join } from 'node:path'
 import { connect as connectTls, type PeerCertificate } from 'node:tls'
 import { afterEach, expect, test } from 'vitest'
+import { isHaproxyAtLeast } from '../../../../test/support/drivers/haproxy-rig.ts'
 import { systemClock } from '../../../base/tools/index.ts'
 import { HaproxyControl } from '../drivers/haproxy-control.ts'
 import { UnknownReplyError } from '../config/errors.ts'
@@ -835,7 +836,10 @@ test("a withdrawn server is taken out of rotation even if HAProxy's configuratio
   expect(await readFile(made.config.configPath, 'utf8')).toContain(a.server.name)
 })
 
-test('a template may have a `program` section, and files named in that section are not read as ACLs', async () => {
+test('a template may have a `program` section, and files named in that section are not read as ACLs', async ({
+  skip,
+}) => {
+  skip(isHaproxyAtLeast('3.3'), 'HAProxy 3.3 removed `program` sections')
   const made = await rig({ reloadSpacingMs: 1 })
   const template = join(made.config.runDir, 't.hbs')
   const list = join(made.config.runDir, 'side.list')

@@ -9,6 +9,7 @@ import { afterEach, expect, test } from 'vitest'
 import { silentLog, systemClock } from '../../../base/tools/index.ts'
 import type { WantedServer } from '../../pool/index.ts'
 import { endAll, endings, freshPort, rig } from '../../../../test/support/index.ts'
+import { isHaproxyAtLeast } from '../../../../test/support/drivers/haproxy-rig.ts'
 import { RequestQueue, type QueuedPool, type ServingPools } from './request-queue.ts'
 import { frontendsOf, poolsOf } from '../../../../test/support/balancer-settings.ts'
 import { BUILT_IN_TEMPLATES } from '../file/built-in-templates.ts'
@@ -160,7 +161,10 @@ test.each(['slots', 'named'] as const)(
   },
 )
 
-test('a waiting request reaches its server even if a custom template has a frontend with the same name as the pool', async () => {
+test('a waiting request reaches its server even if a custom template has a frontend with the same name as the pool', async ({
+  skip,
+}) => {
+  skip(isHaproxyAtLeast('3.3'), 'HAProxy 3.3 refuses duplicate names')
   const port = freshPort()
   const { config, start } = await rig({
     frontends: frontendsOf({ www: { bind: `${IP}:${port}`, pool: 'web' } }),

@@ -6,6 +6,7 @@ import {
 } from '../config/config.ts'
 import { triedServersExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
 import { BODY_LENGTH } from './client-protection.ts'
+import { NO_AUTOMATIC_SNI_LINES } from './data.ts'
 
 /**
  * The HTTP/2 flow control window, which is how much a client or a server can send per round trip. It
@@ -259,6 +260,9 @@ const BACKEND = `
 {{/if}}
 {{#if maxconn}}
     default-server maxconn {{maxconn}}
+{{/if}}
+{{#if serverTls}}
+${NO_AUTOMATIC_SNI_LINES.join('\n')}
 {{/if}}
 {{#if isUnlimitedLeastconn}}
 .if version_atleast(3.2)

@@ -384,6 +384,7 @@ function ownRequestLines(config: BalancerConfig): string[] {
     'http-request set-dst-port req.hdr_val(x-muster-server,3)',
     'http-request del-header x-muster-server',
     'use-server %[var(txn.muster_pool)] if TRUE',
+    ...NO_AUTOMATIC_SNI_LINES,
     ...pools.map(([name, pool]) => `server ${name} 0.0.0.0:0 no-check${serverOptions(pool)}`),
   ]
   return [`listen ${OWN_REQUESTS}`, ...lines.map(line => `    ${line}`), '']
@@ -534,6 +535,16 @@ function chooseStickTableKey(sticky: PoolSettings['sticky']) {
     ? { stickOn: 'src', stickType: 'ipv6' }
     : { stickOn: null, stickType: null }
 }
+
+/**
+ * Since 3.3, HAProxy sends a request's `Host` to a TLS server as the SNI, and then refuses a certificate
+ * for any other name. With these lines, all versions only check who signed the server's certificate.
+ */
+export const NO_AUTOMATIC_SNI_LINES = [
+  '.if version_atleast(3.3)',
+  '    default-server no-sni-auto no-check-sni-auto',
+  '.endif',
+]
 
 function serverOptions({ server_tls: tls, send_proxy: proxy, protocol }: PoolSettings): string {
   const options: string[] = []
