@@ -13,6 +13,7 @@ import {
   parseTableRows,
 } from '../runtime/statistics.ts'
 import { isUploadKey, toNetworkKey, type PoolClient, parseClientKey } from './blocking-clients.ts'
+import { parseTransferredBytes } from '../runtime/remaining-requests.ts'
 import type { RuntimeSession } from './runtime-socket.ts'
 
 export interface ClientShare extends PoolClient {
@@ -91,7 +92,7 @@ async function listTricklingUploads(haproxy: RuntimeSession, pool: string): Prom
  * more than an hour old, or if the output can't be parsed.
  */
 function parseBytesPerSecond(dump: string): number {
-  const [, minutes = 0, seconds = 0, bytes = 0] =
-    / age=(?:(\d+)m)?(?:(\d+)s)?\).*? req=[^\n]* total=(\d+)/s.exec(dump) ?? []
-  return Number(bytes) / (60 * Number(minutes) + Number(seconds) + 1)
+  const [age, minutes = 0, seconds = 0] = / age=(?:(\d+)m)?(?:(\d+)s)?\)/.exec(dump) ?? []
+  if (age === undefined) return 0
+  return parseTransferredBytes(dump).requestBytes / (60 * Number(minutes) + Number(seconds) + 1)
 }

@@ -1,6 +1,7 @@
 import { expect, test } from 'vitest'
 import {
   countRemainingRequests,
+  parseTransferredBytes,
   NO_REQUESTS,
   parseSessionAges,
   sumRemainingRequests,
@@ -104,4 +105,11 @@ test('requests still count for an address shortly after it has lost its slot', (
     isOpen: false,
     isReachable: false,
   })
+})
+
+test.each([
+  ['3.2', '  req=0x1 (f=0x0 an=0x0 tofwd=0 total=900)\n  res=0x2 (f=0x0 an=0x0 tofwd=0 total=7)\n'],
+  ['3.5', '  scf=0x1 state=EST sub=1 in=900 out=5\n  scb=0x2 state=EST sub=1 in=7 out=800\n'],
+])("a session's transferred bytes are read from the output of HAProxy %s", (_, details) => {
+  expect(parseTransferredBytes(details)).toEqual({ requestBytes: 900, responseBytes: 7 })
 })

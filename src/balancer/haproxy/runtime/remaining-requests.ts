@@ -181,11 +181,24 @@ export function findPossibleTransfers(
 /**
  * Returns true if a session counts as an upload or download, because its average rate in one direction
  * is at least `TRANSFER_BYTES_PER_SECOND_MIN`.
- * @param details The response to `show sess ID`, which reports the bytes in each direction as `total=`.
+ * @param details The response to `show sess ID`.
  */
 export function isTransfer(details: string, ageMs: number): boolean {
-  const totals = [...details.matchAll(/\btotal=(\d+)/g)].map(([, bytes]) => Number(bytes))
-  return Math.max(0, ...totals) >= (ageMs / 1_000) * TRANSFER_BYTES_PER_SECOND_MIN
+  const { requestBytes, responseBytes } = parseTransferredBytes(details)
+  return Math.max(requestBytes, responseBytes) >= (ageMs / 1_000) * TRANSFER_BYTES_PER_SECOND_MIN
+}
+
+/**
+ * Parses how much a session has received from its client and from its server. HAProxy 3.2 reports this
+ * for each channel as `total=`, and 3.5 for each stream connector as `in=`.
+ * @param details The response to `show sess ID`.
+ */
+export function parseTransferredBytes(details: string) {
+  const bytesOf = (pattern: RegExp) => Number(pattern.exec(details)?.[1] ?? 0)
+  return {
+    requestBytes: bytesOf(/\b(?:req=.* total|scf=.* in)=(\d+)/),
+    responseBytes: bytesOf(/\b(?:res=.* total|scb=.* in)=(\d+)/),
+  }
 }
 
 /**
