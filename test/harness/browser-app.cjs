@@ -26,7 +26,9 @@ async function respond(request, response) {
   response.writeEarlyHints({ link: '</script.js>; rel=preload; as=script' })
   const headers = { 'content-type': request.headers['content-type'] }
   const form = await new Response(await buffer(request), { headers }).formData()
-  const result = form.has('item') ? Number(form.get('item')) : hash('sha256', await form.get('photo').bytes())
+  const result = form.has('item')
+    ? Number(form.get('item'))
+    : hash('sha256', await form.get('photo').bytes())
   return response.end(`<output>${result}</output>`)
 }
 
@@ -36,7 +38,11 @@ const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
 const sockets = new Set()
 server.on('upgrade', ({ headers }, socket) => {
   const key = `${headers['sec-websocket-key']}258EAFA5-E914-47DA-95CA-C5AB0DC85B11`
-  const lines = ['Upgrade: websocket', 'Connection: Upgrade', `Sec-WebSocket-Accept: ${hash('sha1', key, 'base64')}`]
+  const lines = [
+    'Upgrade: websocket',
+    'Connection: Upgrade',
+    `Sec-WebSocket-Accept: ${hash('sha1', key, 'base64')}`,
+  ]
   socket.write(`HTTP/1.1 101 Switching Protocols\r\n${lines.join('\r\n')}\r\n\r\n`)
   const textFrame = Buffer.from([0x81, version.length, ...Buffer.from(version)])
   const ticks = setInterval(() => socket.write(textFrame), 200)
