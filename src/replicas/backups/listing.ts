@@ -80,7 +80,9 @@ export function snapshotRow(snapshot: ListedSnapshot): string[] {
 
 export const SNAPSHOT_COLUMNS = ['ID', 'VOLUME', 'NUMBER', 'TIME', 'SIZE', 'LOCATION', 'KIND']
 
+/** A copy that a host stored in format 0 has the sequence number 0, whatever its original has. */
 function hasSameMetadata(a: Snapshot, b: Snapshot): boolean {
-  const keys = ['volume', 'ip', 'generation', 'sequence', 'method', 'atMs', 'bytes'] as const
-  return keys.every(key => a[key] === b[key])
+  const keys = ['volume', 'ip', 'generation', 'method', 'atMs', 'bytes'] as const
+  const hasSameSequence = a.sequence === b.sequence || a.sequence === 0 || b.sequence === 0
+  return hasSameSequence && keys.every(key => a[key] === b[key])
 }
