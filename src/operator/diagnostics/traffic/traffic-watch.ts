@@ -112,8 +112,18 @@ export class TrafficWatch {
   #withTotalFailure(found: FailureAlert[], pool: string, counts: CountsByPool): RequestAlert[] {
     const { requests = 0, failed = 0 } = counts[pool] ?? {}
     if (failed === 0 || failed < requests) return found
-    const { cause, isWidespread = false } = found[0] ?? {}
+    const samples = this.#samples.flatMap(({ pools }) => pools.get(pool) ?? [])
+    const { cause = this.#findCause(pool, 0, samples), isWidespread = false } = found[0] ?? {}
     return [{ code: 'all-requests-fail', pool, requests: failed, failed, cause, isWidespread }]
+  }
+
+  #findCause(pool: string, fromMs: number, samples: readonly PoolSample[]) {
+    return (
+      this.#causes
+        .listSince(fromMs)
+        .find(found => found.pool === pool && found.code !== 'response-timed-out') ??
+      findErrorResponses(pool, samples)
+    )
   }
 
   #findFailureAlerts(pool: string, nowMs: number): FailureAlert[] {
@@ -126,11 +136,7 @@ export class TrafficWatch {
     const requests = Math.max(begun, failed) // A request can start before the window and fail inside it.
     if (failed < Math.max(FAILURE_THRESHOLDS.countMin, FAILURE_THRESHOLDS.shareMin * requests))
       return []
-    const cause =
-      this.#causes
-        .listSince(fromMs)
-        .find(found => found.pool === pool && found.code !== 'response-timed-out') ??
-      findErrorResponses(pool, samples)
+    const cause = this.#findCause(pool, fromMs, samples)
     return [
       {
         code: 'requests-fail',

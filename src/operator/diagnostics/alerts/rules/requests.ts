@@ -109,7 +109,7 @@ export const REQUEST_ALERTS: AlertTypes<RequestAlert & { readonly facts: Facts }
   'all-requests-fail': {
     ...FAILURES,
     description: about =>
-      say`in the last 5 minutes, ${poolText(about.facts, about.pool)} got ${count(about.requests, 'request')}, and none succeeded${causeText(about)}`,
+      say`in the last 5 minutes, ${about.failed} of ${count(about.requests, 'request')} for ${poolText(about.facts, about.pool)} failed${causeText(about)}`,
   },
   'request-crashes': {
     ...LASTING,
