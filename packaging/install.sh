@@ -20,6 +20,17 @@ if [ "$(dpkg-query -W -f '${db:Status-Status}' muster 2>/dev/null)" = installed 
   version=-
 fi
 
+# The wrappers are in /var/lib because /run and /var/tmp are often mounted with noexec.
+wrappers=/var/lib/muster-install
+trap 'rm -rf $wrappers' EXIT
+for program in systemctl update-rc.d; do install -D packaging/no-daemons.sh $wrappers/$program; done
+path=$wrappers:/usr/sbin:/usr/bin:/sbin:/bin
+
+# A new machine is often still running apt and has no package lists yet, so wait for apt's lock, and update the lists if
+# the installation fails. NEEDRESTART_SUSPEND stops needrestart from restarting the agent.
+export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
+apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Path=$path -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
+
 if [ "$version" != - ]; then
   lib=root/usr/lib/muster
   mkdir -p $lib root/usr/bin root/usr/lib/systemd/system root/usr/share/doc/muster root/DEBIAN
@@ -33,6 +44,10 @@ if [ "$version" != - ]; then
   cp packaging/preinst packaging/postinst packaging/prerm packaging/postrm root/DEBIAN
   chmod -R u=rwX,go=rX root
   chmod 755 root/DEBIAN/* $lib/bin/muster $lib/node
+  # The check below runs on the new Node, which may need a library that the installed version doesn't.
+  if [ -e /etc/muster/muster.yaml ] && ! $lib/node --version >/dev/null 2>&1; then
+    apt_get satisfy --no-remove "$(sed -n 's/^Depends: //p' packaging/control)" || :
+  fi
   # Statuses from 126 mean that Node can't run from this directory, or lacks a library. postinst repeats this check.
   if [ -e /etc/muster/muster.yaml ] && { $lib/node -- $lib/bin/muster migrate check >/dev/null; status=$?; [ $status != 0 ] && [ $status -lt 126 ]; }; then
     echo "muster: Muster $version cannot use this host's configuration or state. Nothing was replaced." >&2
@@ -49,17 +64,6 @@ if [ "$version" != - ]; then
   chmod 755 .
   set -- "$folder/muster.deb" "$@"
 fi
-
-# The wrappers are in /var/lib because /run and /var/tmp are often mounted with noexec.
-wrappers=/var/lib/muster-install
-trap 'rm -rf $wrappers' EXIT
-for program in systemctl update-rc.d; do install -D packaging/no-daemons.sh $wrappers/$program; done
-path=$wrappers:/usr/sbin:/usr/bin:/sbin:/bin
-
-# A new machine is often still running apt and has no package lists yet, so wait for apt's lock, and update the lists if
-# the installation fails. NEEDRESTART_SUSPEND stops needrestart from restarting the agent.
-export DEBIAN_FRONTEND=noninteractive NEEDRESTART_SUSPEND=1
-apt_get() { apt-get -q -y -o DPkg::Lock::Timeout=300 -o DPkg::Path=$path -o Dpkg::Options::=--force-confold "$@" </dev/null 9>&-; }
 
 # If the package's postinst has gone back to the previous version, waits until dpkg has recorded that, and exits.
 exit_if_gone_back() {
