@@ -139,23 +139,21 @@ async function upgradeWithRejectedKey(): Promise<void> {
   await DATA_HOST.sh(`sed -i '/^balancer:/,$d' ${CONFIGURATION}
     echo 'balancer: { pools: { manual: { visitor_limits: false } } }' >>${CONFIGURATION}
     muster apply`)
-  // dpkg unpacks the new files before the new version can check anything, so their times change.
-  const describe = async () => ({
-    installation: await describeInstallation(DATA_HOST),
-    agent: await DATA_HOST.sh('systemctl show -P MainPID muster'),
-    second: await describeUntouched(BACKUP_HOST),
-  })
-  const before = await describe()
+  const [first, second] = await Promise.all(HOSTS.map(describeUntouched))
   const processes = await describeAllProcesses(ALL)
+  const expectRefusal = async (by: Way['by']) => {
+    const { status, output } = await tryToUpgrade(good, by, DATA_HOST)
+    assert.notEqual(status, 0, 'the upgrade claims SUCCESS')
+    assert.match(output, /visitor_limits[^]*client_limits/)
+    await untilPackageIsRestored(DATA_HOST)
+    assert.deepEqual(await describeUntouched(BACKUP_HOST), second)
+    return await describeUntouched(DATA_HOST)
+  }
 
   await withoutLoss('the refused upgrades', ALL, async () => {
-    for (const by of ['deploy', 'apt'] as const) {
-      const { status, output } = await tryToUpgrade(good, by, DATA_HOST)
-      assert.notEqual(status, 0, 'the upgrade claims SUCCESS')
-      assert.match(output, /visitor_limits[^]*client_limits/)
-      await untilPackageIsRestored(DATA_HOST)
-      assert.deepEqual(await describe(), before)
-    }
+    assert.deepEqual(await expectRefusal('deploy'), first)
+    // dpkg unpacks the new files before the new version can check anything, so their times change.
+    assert.deepEqual({ ...(await expectRefusal('apt')), lastChange: first?.lastChange }, first)
     assert.deepEqual(await describeAllProcesses(ALL), processes)
   })
 
