@@ -7,6 +7,7 @@ import { once } from 'node:events'
 import { createServer } from 'node:http'
 import { expect, onTestFinished, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
+import { VERSION } from '../../../base/tools/index.ts'
 import { HANDLERS, HostState } from './operations.ts'
 
 test('a restore continues if the first status request to the agent times out (V30)', async () => {
@@ -14,7 +15,7 @@ test('a restore continues if the first status request to the agent times out (V3
   const socket = `${stateDir}/agent.sock`
   let statusRequests = 0
   const agent = createServer(({ url }, response) => {
-    if (url !== '/v1/status') response.end(JSON.stringify({ stateDir }))
+    if (url !== '/v1/status') response.end(JSON.stringify({ stateDir, version: VERSION }))
     else if (statusRequests++ > 0) response.end(JSON.stringify({ services: [] }))
   })
   await once(agent.listen(socket), 'listening')
