@@ -19,6 +19,7 @@ import { backupTable } from './backup.ts'
 import type { Table } from './bench.ts'
 import { cutTable } from './cut.ts'
 import { deployTable, nextjsTable } from './deploy.ts'
+import { distanceTable } from './distance.ts'
 import { enclosed } from './enclosure.ts'
 import { healTable } from './heal.ts'
 import { idleTable, packagedNode } from './idle.ts'
@@ -51,6 +52,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   overload: {
     what: 'a traffic surge and a hung replica, compared with HAProxy, Traefik and Caddy',
     table: overloadTable,
+  },
+  distance: {
+    what: 'a 10 MiB upload and download from 50 ms away, compared with Traefik and Caddy',
+    table: distanceTable,
   },
   address: {
     what: 'downtime while the virtual IP moves, compared with static keepalived',

@@ -36,8 +36,8 @@ export interface Make {
 export const HAND_WRITTEN: Make = {
   name: 'HAProxy by hand',
   replaces: false,
-  start: withGunicorns((...args) =>
-    startHaproxy(...args, ['option httpchk GET /', `default-server maxconn ${WORKERS}`]),
+  start: withGunicorns((tier, site, servers) =>
+    startHaproxy(tier, site, servers, ['option httpchk GET /', `default-server maxconn ${WORKERS}`]),
   ),
 }
 

@@ -34,22 +34,37 @@ export function startHaproxy(
   ])
 }
 
-export function startTraefik(tier: Tier, site: string, addresses: readonly string[]): TestProcess {
+/** @param pem A file with a certificate and its key, which turns on HTTPS. */
+export function startTraefik(
+  tier: Tier,
+  site: string,
+  addresses: readonly string[],
+  pem?: string,
+): TestProcess {
   const servers = addresses.map(address => ({ url: `http://${address}` }))
   const http = {
-    routers: { web: { rule: 'PathPrefix(`/`)', service: 'web' } },
+    routers: { web: { rule: 'PathPrefix(`/`)', service: 'web', tls: pem && {} } },
     services: { web: { loadBalancer: { servers } } },
   }
+  const tls = pem && { stores: { default: { defaultCertificate: { certFile: pem, keyFile: pem } } } }
   return tier.run('traefik', [
     condaProgram('traefik'),
     '--global.checkNewVersion=false',
     `--entryPoints.web.address=${site}`,
-    `--providers.file.filename=${write(tier, 'routes.yaml', JSON.stringify({ http }))}`,
+    `--providers.file.filename=${write(tier, 'routes.yaml', JSON.stringify({ http, tls }))}`,
   ])
 }
 
-export function startCaddy(tier: Tier, site: string, servers: readonly string[]): TestProcess {
-  const text = `{\n admin off\n}\nhttp://${site} {\n bind ${site.split(':')[0]}\n reverse_proxy ${servers.join(' ')}\n}\n`
+/** @param pem As for `startTraefik`. The certificate must be for 127.0.0.1. */
+export function startCaddy(
+  tier: Tier,
+  site: string,
+  servers: readonly string[],
+  pem?: string,
+): TestProcess {
+  const [ip, port] = site.split(':')
+  const head = pem === undefined ? `http://${site} {` : `https://:${port} {\n tls ${pem} ${pem}`
+  const text = `{\n admin off\n auto_https off\n default_sni 127.0.0.1\n}\n${head}\n bind ${ip}\n reverse_proxy ${servers.join(' ')}\n}\n`
   const homes = { XDG_CONFIG_HOME: tier.directory, XDG_DATA_HOME: tier.directory }
   return tier.run(
     'caddy',

@@ -12,7 +12,7 @@ const ROUNDS = 5
 const SECONDS = 3
 const PARTS = ['proxy', 'agent', 'tunnel', 'application'] as const
 const PEERS = {
-  'plain HAProxy': (...args) => startHaproxy(...args, ['option forwardfor']),
+  'plain HAProxy': (tier, site, servers) => startHaproxy(tier, site, servers, ['option forwardfor']),
   Traefik: startTraefik,
   Caddy: startCaddy,
 } satisfies Record<string, typeof startCaddy>
