@@ -19,7 +19,7 @@ import {
   untilReady,
   verdictOn,
 } from '../harness/tier.ts'
-import { eventually } from '../harness/wait.ts'
+import { BROKEN_MS, eventually } from '../harness/wait.ts'
 import type { LoadGenerator } from '../../src/load/index.ts'
 
 let tier: Tier
@@ -44,8 +44,15 @@ afterAll(async () => {
   await tier[Symbol.asyncDispose]()
 })
 
+/** The rate is low and the timeout long, because this process also does the handshakes and the relaying. */
 const startClients = () =>
-  loadOn(tier, { url: `https://${formatAddress(relay.address)}/`, insecure: true, clients: 20 })
+  loadOn(tier, {
+    url: `https://${formatAddress(relay.address)}/`,
+    insecure: true,
+    clients: 20,
+    ratePerSecond: 15,
+    timeoutMs: BROKEN_MS,
+  })
 
 test('a server joins, crashes, restarts and leaves, and no request is lost', async () => {
   await using load = startClients()
