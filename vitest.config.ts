@@ -56,7 +56,7 @@ export default defineConfig({
     sequence: { sequencer: LongestFirst },
     maxWorkers: 3, // many tests mostly wait, so two workers leave a core idle a third of the time
     maxConcurrency: 4, // concurrent tests mostly wait, and each has its own cluster
-    testTimeout: 300_000, // only a broken program takes this long, even on a busy machine
+    testTimeout: 600_000, // for tests with dozens of deploys; each wait in a test has its own, shorter limit
     hookTimeout: 300_000,
   },
 })
