@@ -210,7 +210,10 @@ async function untilPackageIsRestored(host: Host): Promise<void> {
 async function checkRunsNewVersion(host: Host): Promise<void> {
   const installation = await describeInstallation(host)
   assert.match(installation.package, new RegExp(`^${NEW_VERSION}\\S* install ok installed$`))
-  assert.equal(JSON.parse(await host.sh('muster status -o json')).version, NEW_VERSION)
+  await eventually(
+    async () => JSON.parse(await host.sh('muster status -o json')).version,
+    version => version === NEW_VERSION,
+  )
 }
 
 function describeAllProcesses(applications: readonly Application[]): Promise<object[]> {

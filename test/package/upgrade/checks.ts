@@ -1,4 +1,4 @@
-/** What must work during an upgrade, and after it. */
+/** Checks that the applications work during an upgrade, and after it. */
 import assert from 'node:assert/strict'
 import { readFileSync } from 'node:fs'
 import type { Host } from '../../booted/host.ts'
