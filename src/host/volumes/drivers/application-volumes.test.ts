@@ -122,6 +122,14 @@ test.for([true, false])(
   },
 )
 
+test('earlier contents that a migration could not adopt are never deleted', async () => {
+  const { root, replacement } = await makeHost()
+  writeFiles(`${root}/data.muster-staging/old`, { page: 'earlier' })
+  await expect(replacement.completeOrUndo(false)).rejects.toThrow('an interrupted restore')
+  await expect(replacement.stage(DATA_DIR, fromPage('new'), signal)).rejects.toThrow('Move the')
+  expect(readTree(`${root}/data.muster-staging/old`)).toEqual({ page: 'earlier' })
+})
+
 test('a process that has staged nothing cannot commit the old contents as the new ones', async () => {
   const { volumes, commit } = await makeHost()
   await new Replacement(volumes).stage(DATA_DIR, fromPage('new'), signal)

@@ -250,6 +250,12 @@ export class Replacement {
    */
   async #removeStagingDirectory(volume: string, path: string): Promise<DirectorySnapshot | undefined> {
     if (!existsSync(path + STAGING_SUFFIX)) return undefined
+    // A migration adopts this directory, but it can't find a Docker volume while Docker is down.
+    const unadopted = `${path}${STAGING_SUFFIX}/old`
+    if (existsSync(unadopted))
+      throw new Error(
+        `${unadopted} contains the data that the volume ${volume} had before an interrupted restore. Move the directory elsewhere, and try again`,
+      )
     // If the old contents are on another disk than Muster's snapshots, they stay on that disk.
     const snapshot = await this.#volumes.snapshots.addByMoving(
       `${path}${STAGING_SUFFIX}/replaced`,
