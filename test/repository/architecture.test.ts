@@ -12,7 +12,7 @@ const LEVELS: Readonly<Record<string, readonly string[]>> = {
   gossip: ['memberlist', 'serf', 'joining', 'handlers'],
   cluster: ['api', 'tags', 'node', 'peers', 'records', 'state'],
   host: ['logs', 'volumes', 'supervisor', 'announce', 'firewall'],
-  balancer: ['pool', 'haproxy', 'vip', 'acme', 'metrics', 'probes', 'routes', 'providers', 'drain'],
+  balancer: ['pool', 'distances', 'haproxy', 'vip', 'acme', 'metrics', 'probes', 'routes', 'providers', 'drain'],
   replicas: [
     'placement',
     'applications',
@@ -80,6 +80,7 @@ const order: Record<string, readonly string[]> = {
   autoscaler: ['drivers', '.', 'orchestrators'],
   import: ['.', 'haproxy', 'services'],
   probes: ['.', 'drivers'],
+  distances: ['.', 'drivers'],
   diagnostics: ['.', 'drivers', 'alerts', 'traffic', 'why', 'report'],
   agent: [
     'drivers',

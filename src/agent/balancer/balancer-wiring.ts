@@ -47,7 +47,7 @@ import {
 import type { EventLogWriter } from '../event-log/event-log-writer.ts'
 import { AccessLogReader, CountsExchange, Metrics, TrafficStore } from '../../balancer/metrics/index.ts'
 import { createHaproxyProcess } from './haproxy-process.ts'
-import { ServerDistances } from '../drivers/server-distances.ts'
+import { ServerDistances } from '../../balancer/distances/index.ts'
 
 interface StartDeps extends Omit<Deps, 'random'> {
   readonly providers: Providers

@@ -52,4 +52,3 @@ export {
   toTemplateServer,
   type WantedServer,
 } from './server.ts'
-export { chooseConnectMs, fitTimeouts, NEAR_CONNECT_MS } from './distances.ts'

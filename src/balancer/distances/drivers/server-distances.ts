@@ -1,13 +1,6 @@
 import { readFile } from 'node:fs/promises'
 import * as z from 'zod'
 import {
-  chooseConnectMs,
-  findRefusalReason,
-  fitTimeouts,
-  NEAR_CONNECT_MS,
-  type WantedServer,
-} from '../../balancer/pool/index.ts'
-import {
   type Address,
   backoffMs,
   type Deps,
@@ -16,8 +9,9 @@ import {
   probePort,
   replaceFile,
   type Timer,
-} from '../../base/tools/index.ts'
-import type { CompleteBalancerSettings } from '../../config/index.ts'
+} from '../../../base/tools/index.ts'
+import { findRefusalReason, type WantedServer } from '../../pool/index.ts'
+import { chooseConnectMs, fitTimeouts, NEAR_CONNECT_MS, type PoolTimeouts } from '../timeouts.ts'
 
 /**
  * Shorter than the second after which TCP repeats a lost SYN. Otherwise, a nearby server with a full
@@ -32,6 +26,12 @@ const PAUSE_MS = { minMs: 500, maxMs: 60_000 }
 const DECIDE_AFTER_MS = 100
 
 const SavedSchema = z.record(z.string(), z.int().min(NEAR_CONNECT_MS))
+
+interface BalancerTimeouts {
+  readonly pools: Readonly<Record<string, PoolTimeouts>>
+  /** The timeouts that the user has set, such as `pools.web.timeouts.connect`. */
+  readonly fixedTimeouts?: readonly string[]
+}
 
 interface Host {
   address: Address
@@ -119,7 +119,7 @@ export class ServerDistances implements Disposable {
   }
 
   /** Returns the settings with each pool's timeouts fitted to its servers. */
-  fit(settings: CompleteBalancerSettings): CompleteBalancerSettings {
+  fit<Settings extends BalancerTimeouts>(settings: Settings): Settings {
     const pools = { ...settings.pools }
     for (const [name, connectMs] of this.#connectMsByPool) {
       const pool = pools[name]

@@ -1,5 +1,5 @@
 import { expect, test } from 'vitest'
-import { chooseConnectMs, fitTimeouts } from './distances.ts'
+import { chooseConnectMs, fitTimeouts } from './timeouts.ts'
 
 test.each([
   [0.2, 250],

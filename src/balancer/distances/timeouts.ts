@@ -22,7 +22,7 @@ export function chooseConnectMs(roundTripMs: number, currentMs: number = NEAR_CO
   return Math.max(neededMs, Math.min(currentMs, findStep(ROUND_TRIPS.toLower * roundTripMs)))
 }
 
-interface PoolTimeouts {
+export interface PoolTimeouts {
   readonly timeouts: { readonly connect: number }
   readonly check: { readonly timeout: number }
 }
