@@ -48,7 +48,7 @@ function check({ root, manifest }: ReturnType<typeof unpackHost>) {
 }
 
 test('there is a fixture for every format', () => {
-  expect(FIXTURE_FORMATS).toEqual(expect.arrayContaining([...Array(FORMAT.number).keys()]))
+  expect(new Set(FIXTURE_FORMATS)).toEqual(new Set(Array(FORMAT.number + 1).keys()))
 })
 
 describe.each(FIXTURE_FORMATS)('a host of format %i', format => {
