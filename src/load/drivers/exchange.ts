@@ -1,6 +1,7 @@
 /** The parts of a request and its response that are the same in HTTP/1 and HTTP/2. */
 import type { IncomingHttpHeaders } from 'node:http'
 import type { Readable } from 'node:stream'
+import { createSecureContext, type SecureContext } from 'node:tls'
 import type { Outcome } from '../request-log.ts'
 import type { LoadSettings } from './load-config.ts'
 import { errorOutcome, getHeader } from './recorder.ts'
@@ -23,6 +24,17 @@ export const TABS = { count: 6, busyMs: 1_000 }
 
 export function chooseTab(nowMs: number): number {
   return Math.floor(nowMs / TABS.busyMs) % TABS.count
+}
+
+let secureContext: SecureContext | undefined
+
+/**
+ * Returns options that make a TLS connection cheap, so that the load generator keeps up: all connections
+ * share one context, and don't offer the post-quantum key exchange, whose keys are slow to generate.
+ */
+export function buildTlsOptions({ insecure }: LoadSettings) {
+  secureContext ??= createSecureContext({ ecdhCurve: 'X25519:P-256:P-384:P-521' })
+  return { rejectUnauthorized: !insecure, secureContext }
 }
 
 export function buildPath({ pathname, search }: URL, id: string): string {

@@ -3,7 +3,16 @@ import * as https from 'node:https'
 import type { Clock } from '../../base/tools/index.ts'
 import { isPost, type RequestKind } from '../kinds.ts'
 import type { Outcome } from '../request-log.ts'
-import { buildHeaders, buildPath, chooseTab, readResponse, TABS, UNSENT, UPLOAD } from './exchange.ts'
+import {
+  buildHeaders,
+  buildPath,
+  buildTlsOptions,
+  chooseTab,
+  readResponse,
+  TABS,
+  UNSENT,
+  UPLOAD,
+} from './exchange.ts'
 import type { LoadSettings } from './load-config.ts'
 import { isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
@@ -119,7 +128,7 @@ export class HttpClients {
         ...buildHeaders(this.#settings, id, sequence),
         ...(isPost(kind) && { 'content-length': kind === 'upload' ? UPLOAD.length : 0 }),
       },
-      ...(this.#isTls && this.#settings.insecure ? { rejectUnauthorized: false } : {}),
+      ...(this.#isTls && buildTlsOptions(this.#settings)),
     })
   }
 }

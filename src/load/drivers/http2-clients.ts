@@ -1,7 +1,15 @@
 import { type ClientHttp2Session, type ClientHttp2Stream, connect, constants } from 'node:http2'
 import type { Clock } from '../../base/tools/index.ts'
 import type { Outcome } from '../request-log.ts'
-import { buildHeaders, buildPath, chooseTab, readResponse, UNSENT, UPLOAD } from './exchange.ts'
+import {
+  buildHeaders,
+  buildPath,
+  buildTlsOptions,
+  chooseTab,
+  readResponse,
+  UNSENT,
+  UPLOAD,
+} from './exchange.ts'
 import type { LoadSettings } from './load-config.ts'
 import { isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
@@ -59,7 +67,7 @@ export class Http2Clients {
     const tab = chooseTab(this.#clock.nowMs())
     const open = this.#tabs.get(tab)
     if (open !== undefined && !open.closed && !open.destroyed) return open
-    const session = connect(this.#url.origin, { rejectUnauthorized: !this.#settings.insecure })
+    const session = connect(this.#url.origin, buildTlsOptions(this.#settings))
     // Each stream gets the error too.
     session.on('error', () => undefined).on('close', () => this.#sessions.delete(session))
     this.#sessions.add(session)

@@ -1,5 +1,6 @@
 import { WebSocket } from 'ws'
 import type { BadOutcome } from '../request-log.ts'
+import { buildTlsOptions } from './exchange.ts'
 import type { LoadSettings } from './load-config.ts'
 import { errorOutcome, getHeader, isLocalResourceError, type RequestRecorder } from './recorder.ts'
 
@@ -75,7 +76,7 @@ export class SocketClient {
       perMessageDeflate: false,
       maxPayload: ECHO_BYTES_MAX,
       handshakeTimeout: settings.timeoutMs,
-      ...(settings.insecure ? { rejectUnauthorized: false } : {}),
+      ...buildTlsOptions(settings),
     })
     this.#addSocketListeners()
   }
