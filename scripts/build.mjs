@@ -14,6 +14,7 @@ const input = {
   main: 'src/cli/main.ts',
   ledger: 'src/operator/ledger/index.ts',
   webapp: 'src/sandbox/drivers/apps/webapp/main.ts',
+  'delay-relay': 'src/sandbox/drivers/apps/delay-relay.ts',
   'workers-app': 'src/sandbox/drivers/apps/workers.ts',
 }
 

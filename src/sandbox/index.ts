@@ -5,6 +5,7 @@
  */
 export { withDeadline } from './deadline.ts'
 export { ChildProgram, findProgram } from './drivers/child-program.ts'
+export { type DelayRelay, startDelayRelay } from './drivers/delay-relay.ts'
 export { get } from './drivers/get.ts'
 export { readExecutablePath, listWorkerPids } from './drivers/haproxy-process.ts'
 export { GUARD_FLAG, runCleanupGuard } from './drivers/leftovers.ts'

@@ -16,3 +16,5 @@ export const WEBAPP = join(ROOT, 'dist/webapp.js')
  * CPU time.
  */
 export const WORKERS_APP = join(ROOT, 'dist/workers-app.js')
+/** The build of `drivers/apps/delay-relay.ts`. */
+export const DELAY_RELAY = join(ROOT, 'dist/delay-relay.js')

@@ -8,7 +8,7 @@ import { join } from 'node:path'
 import { afterAll, beforeAll, expect, test } from 'vitest'
 import { formatAddress } from '../../src/base/tools/index.ts'
 import { makeSitePem } from '../harness/certificates.ts'
-import { type DelayRelay, startDelayRelay } from '../harness/delay-relay.ts'
+import { type DelayRelay, startDelayRelay } from '../../src/sandbox/index.ts'
 import { serf } from '../harness/members.ts'
 import {
   askMany,

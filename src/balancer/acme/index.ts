@@ -5,4 +5,8 @@
  * docs/decisions/0014 for the reasons.
  */
 export { Certificates, type CertificateStatus } from './drivers/certificates.ts'
-export { CertificateFiles, type HaproxyTexts } from './drivers/certificate-files.ts'
+export {
+  CertificateFiles,
+  createPlaceholderPem,
+  type HaproxyTexts,
+} from './drivers/certificate-files.ts'

@@ -23,7 +23,7 @@ export const command: CommandSpec = {
     ),
     option(
       '--rate <N>',
-      `requests per second for each kind of request, 1 to ${RATE_MAX} (default: 50, or 100 in scenarios)`,
+      `requests per second for each kind of request, 1 to ${RATE_MAX} (default: 50, or 25 in scenarios)`,
     ),
     option(
       '--kinds <LIST>',

@@ -42,7 +42,7 @@ test('everything after -- is the command, even arguments that look like options'
 test('scenarios have their own defaults', () => {
   expect(parseProve(['churn', '--seed', '7'])).toMatchObject({
     kind: 'scenario',
-    rate: 100,
+    rate: 25,
     durationMs: 60_000,
     seed: 7,
     kinds: ['close', 'keep-alive', 'post', 'browser', 'upload', 'http2', 'websocket'],

@@ -152,7 +152,7 @@ function parseScenarioOptions(
   return {
     kind: 'scenario',
     scenario,
-    ...parseLoadOptions(typed, 100, parseKinds(typed.kinds ?? KINDS.join(','))),
+    ...parseLoadOptions(typed, 25, parseKinds(typed.kinds ?? KINDS.join(','))),
     durationMs: parseDurationOption('duration', typed.duration ?? '60s', 10_000),
     template: parseTemplateOption(typed.template, scenario),
     seed: toInteger('seed', typed.seed, 0, SEED_MAX),

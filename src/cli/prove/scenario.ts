@@ -1,8 +1,16 @@
-import { Scope, seededRandom, shell, sleep, systemClock, systemRandom } from '../../base/tools/index.ts'
+import {
+  formatAddress,
+  Scope,
+  seededRandom,
+  shell,
+  sleep,
+  systemClock,
+  systemRandom,
+} from '../../base/tools/index.ts'
 import { listFailureReasons, formatLagWarning, startLoad } from '../../load/index.ts'
 import { EXIT } from '../output/exit.ts'
 import { printMessage } from '../output/output.ts'
-import { findProgram, startSandbox, listWorkerPids } from '../../sandbox/index.ts'
+import { findProgram, startDelayRelay, startSandbox, listWorkerPids } from '../../sandbox/index.ts'
 import { performScript, SCRIPTS } from './director.ts'
 import type { ScenarioOptions } from './options.ts'
 import { type ActResult, printFindings, showProgress } from './report.ts'
@@ -14,6 +22,8 @@ import {
 } from './scenario-world.ts'
 
 const SERVERS = 4
+/** The clients are this far away, behind a trusted proxy. */
+const CLIENTS = { count: 50, roundTripMs: 50 }
 const LEAD_MS = 1000
 /**
  * How long to wait for old HAProxy workers to exit. An old worker keeps running until its last
@@ -40,6 +50,7 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
     servers: SERVERS,
     plainServer: hasWeights,
     diesAtOnce: true,
+    hasHttps: true,
     ...haproxyOption,
   } as const
   const sandbox = await startSandbox(
@@ -48,7 +59,17 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
     signal,
   )
   const rates = Object.fromEntries(kinds.map(kind => [kind, rate]))
-  const site = { url: sandbox.site, serverHeader: 'x-backend-name', echo: true, act: 'before' }
+  const relay = scope.use(
+    await startDelayRelay({ target: sandbox.httpsAddress, roundTripMs: CLIENTS.roundTripMs }),
+  )
+  const site = {
+    url: `https://${formatAddress(relay.address)}/`,
+    insecure: true,
+    clients: CLIENTS.count,
+    serverHeader: 'x-backend-name',
+    echo: true,
+    act: 'before',
+  }
   const load = scope.use(
     startLoad({ ...site, rates, timeoutMs, socketLifeMs }, { clock, random: systemRandom }),
   )

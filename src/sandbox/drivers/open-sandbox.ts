@@ -25,6 +25,8 @@ export interface SandboxOptions {
    * replaced later.
    */
   readonly ownHaproxy?: string
+  /** Serves HTTPS at `httpsAddress` too, with a self-signed certificate. */
+  readonly hasHttps?: boolean
 }
 
 interface SandboxDeps {
@@ -54,6 +56,7 @@ export async function startSandbox(
   const { clock, say } = deps
   const sandbox = await createSandbox(options, deps)
   if (options.ownHaproxy !== undefined) sandbox.installHaproxy(options.ownHaproxy)
+  if (options.hasHttps === true) await sandbox.enableHttps()
   const balancer = sandbox.startBalancer(options.template)
   for (let i = 0; i < options.servers; i++) await sandbox.addServer()
   if (options.plainServer === true) await sandbox.addUnsupervisedServer()

@@ -3,13 +3,14 @@ import { createServer } from 'node:net'
 /** Every host of a sandbox uses the same ports, each on its own loopback address. */
 export interface Ports {
   readonly site: number
+  readonly https: number
   readonly stats: number
   readonly gossip: number
   readonly web: number
   readonly rpc: number
 }
 
-export const PORTS: Ports = { site: 8080, stats: 1936, gossip: 7946, web: 3000, rpc: 7373 }
+export const PORTS: Ports = { site: 8080, https: 8443, stats: 1936, gossip: 7946, web: 3000, rpc: 7373 }
 
 const TRIES_MAX = 200
 
@@ -28,7 +29,8 @@ export async function findFreePorts(
   const web = await findFreePort('servers', PORTS.web, ips, [site, stats], say)
   const gossip = await findFreePort('gossip', PORTS.gossip, ips, [site, stats, web], say)
   const rpc = await findFreePort('RPC', PORTS.rpc, ips, [site, stats, web, gossip], say)
-  return { site, stats, web, gossip, rpc }
+  const https = await findFreePort('HTTPS', PORTS.https, first, [site, stats, web, gossip, rpc], say)
+  return { site, https, stats, web, gossip, rpc }
 }
 
 /**

@@ -11,9 +11,12 @@ import {
 } from 'node:fs'
 import { getPriority, tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { createPlaceholderPem } from '../../balancer/acme/index.ts'
 import { type AgentStatus, apiRequest, NotFoundError } from '../../cluster/api/index.ts'
 import {
+  type Address,
   type Clock,
+  formatAddress,
   identifyProcess,
   type ProcessIdentity,
   signalProcess,
@@ -122,6 +125,10 @@ export class Sandbox implements AsyncDisposable {
     return `http://${this.ip(1)}:${this.ports.site}/`
   }
 
+  get httpsAddress(): Address {
+    return { ip: this.ip(1), port: this.ports.https }
+  }
+
   get statsUrl(): string {
     return `http://${this.ip(1)}:${this.ports.stats}/`
   }
@@ -129,6 +136,14 @@ export class Sandbox implements AsyncDisposable {
   get balancerAgent(): SandboxAgent {
     if (this.#balancer === undefined) throw new Error('the load balancer has not been started')
     return this.#balancer
+  }
+
+  /**
+   * Makes the load balancer serve HTTPS too, and trust the proxies on this machine. Call this before
+   * `startBalancer`.
+   */
+  async enableHttps(): Promise<void> {
+    writeFileSync(this.#pemPath, await createPlaceholderPem(), { mode: 0o600 })
   }
 
   /** Starts the load balancer's agent, or restarts it after it was killed. */
@@ -140,6 +155,10 @@ export class Sandbox implements AsyncDisposable {
       writeFileSync(this.#templatePath, handWrittenTemplate({ site, stats, webPort: this.ports.web }))
     else if (template === 'file' && !existsSync(this.#templatePath)) this.writeTemplate(0)
     const haproxy = join(this.directory, 'haproxy')
+    const https = existsSync(this.#pemPath) && {
+      tls: { bind: formatAddress(this.httpsAddress), certificates: [this.#pemPath] },
+      redirect_to_https: false,
+    }
     this.#balancer = this.#startAgent('balancer', 1, {
       ...more,
       node: { tags: { role: 'balancer' } },
@@ -147,7 +166,8 @@ export class Sandbox implements AsyncDisposable {
         template: ['slots', 'named'].includes(template) ? template : this.#templatePath,
         ...(existsSync(haproxy) ? { haproxy } : {}),
         stats,
-        frontends: { http: { bind: site, pool: 'web' } },
+        ...(https && { trusted_proxies: ['127.0.0.0/8'] }),
+        frontends: { http: { bind: site, pool: 'web', ...https } },
         pools: this.#pools(),
       },
     })
@@ -499,6 +519,10 @@ export class Sandbox implements AsyncDisposable {
 
   get #templatePath(): string {
     return join(this.directory, 'site.hbs')
+  }
+
+  get #pemPath(): string {
+    return join(this.directory, 'site.pem')
   }
 
   #logPath(name: string): string {

@@ -191,7 +191,7 @@ test('muster prove churn loses no requests during joins, leaves, crashes, freeze
   tags: 'slow',
 }, async () => {
   programPath('haproxy')
-  const { code, output } = await prove('churn', '--duration', '12s', '--rate', '40', '--ws-life', '2s')
+  const { code, output } = await prove('churn', '--duration', '12s', '--ws-life', '2s')
   expect(output).toMatch(/proved: \d+ requests, 0 lost, 0 doubled/)
   expect(code, output).toBe(0)
 })

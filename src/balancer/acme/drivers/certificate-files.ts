@@ -89,8 +89,7 @@ export class CertificateFiles {
         if ((await readOrMoveAside(path, text => text, log)) === undefined)
           await this.#replace(path, '')
       if ((await readOrMoveAside(this.placeholder, parseLeafCertificate, log)) !== undefined) return
-      const { createPlaceholderCertificate: makePlaceholder } = await import('./placeholder.ts')
-      await this.#replace(this.placeholder, await makePlaceholder())
+      await this.#replace(this.placeholder, await createPlaceholderPem())
     })
   }
 
@@ -300,4 +299,9 @@ async function readText(path: string): Promise<string | undefined> {
       return undefined
     throw failure
   }
+}
+
+/** Returns a self-signed certificate and its key. The library is only loaded now, because it is large. */
+export async function createPlaceholderPem(): Promise<string> {
+  return (await import('./placeholder.ts')).createPlaceholderCertificate()
 }

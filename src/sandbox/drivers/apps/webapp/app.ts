@@ -56,6 +56,8 @@ export function createApp(config: WebappConfig): Express {
     express.json({ limit: '16kb' }),
     express.urlencoded({ extended: false, limit: '16kb' }),
     express.text(),
+    // Like a real application, act on an upload only once it is complete.
+    express.raw({ type: () => true, limit: '1mb' }),
   )
   app.post('/delay', (request, response) => {
     const wanted = parseDelayMs(request)
