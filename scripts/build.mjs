@@ -154,6 +154,10 @@ const modules = [...output.flatMap(({ moduleIds = [] }) => moduleIds), ...pageMo
 const packages = packagesOf(modules)
 writeFileSync(`${fresh}/licenses.txt`, licensesOf(packages))
 writeFileSync(`${fresh}/sbom.cdx.json`, sbomOf(packages))
+for (const shell of ['bash', 'zsh', 'fish']) {
+  const script = execFileSync(process.execPath, [`${fresh}/main.js`, 'completion', shell, '--generate'])
+  writeFileSync(`${fresh}/completion.${shell}`, script)
+}
 if (process.argv.includes('--types')) {
   const options = [
     '--noEmit',

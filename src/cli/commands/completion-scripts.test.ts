@@ -1,7 +1,7 @@
 import { execFileSync } from 'node:child_process'
 import { Argument, Command, Option } from 'commander'
 import { expect, test } from 'vitest'
-import { completionScript, SHELLS } from './completion.ts'
+import { completionScript, SHELLS } from './completion-scripts.ts'
 import { buildFullProgram } from '../program.ts'
 
 const whole = await buildFullProgram()
