@@ -26,9 +26,9 @@ else if (process.argv[3] === 'tick') {
   const ledger = openSync('/mnt/ledger', 'a')
   let hangs = false
   process.on('SIGUSR2', () => (hangs = true))
-  const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) => {
+  const respond = (request, response) => {
     const id = request.url.slice(1)
-    // The soak's visitor has one address, which alone fails no release. So Muster's own request must get the error, too.
+    // Most of the soak's visitors have one address, which alone fails no release. So Muster's own request must get the error, too.
     const isDeploy = request.headers['user-agent'] === 'muster-deploy'
     if (version.endsWith('errors') && (isDeploy || id !== '')) response.statusCode = 500
     if (id === '') return void response.end()
@@ -37,7 +37,10 @@ else if (process.argv[3] === 'tick') {
       writeSync(ledger, `${JSON.stringify({ id, host: hostname(), pid: process.pid, version })}\n`)
     console.log(`working on /${id}`)
     if (!hangs) setTimeout(() => response.end(id), WORK_MS)
-  })
+  }
+  const server = createServer({ keepAliveTimeout: 75_000 }, (request, response) =>
+    request.resume().on('end', () => respond(request, response)),
+  )
   server.listen(Number(process.env.PORT))
   process.once('SIGTERM', () => server.close())
 }

@@ -37,7 +37,7 @@ export async function writeApplications(site: Site): Promise<void> {
 export function siteSettingsOf({ balancers, logUrl, isRented }: Site) {
   return {
     balancers: balancers.map(({ ip }) => ip),
-    balancer: isRented ? {} : { address: ADDRESS },
+    balancer: { trusted_proxies: ['10.0.0.100'], ...(!isRented && { address: ADDRESS }) },
     log: { ship: { syslog: logUrl } },
   }
 }

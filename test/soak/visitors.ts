@@ -1,24 +1,33 @@
 import { spawn } from 'node:child_process'
 import { readFileSync } from 'node:fs'
-import { Agent, request as send } from 'node:https'
+import { Agent } from 'node:https'
+import type { Socket } from 'node:net'
 import { createInterface } from 'node:readline'
-import { text } from 'node:stream/consumers'
 import { setTimeout as pause } from 'node:timers/promises'
+import { startDelayRelay } from '../../src/sandbox/index.ts'
+import {
+  type Client,
+  createHttp1Client,
+  createHttp2Client,
+  createIdlingHttp1Client,
+} from './clients.ts'
 import type { History, Request } from './history.ts'
 import { ADDRESS, type Host } from '../booted/host.ts'
 import type { Provider } from '../booted/provider.ts'
 
 export const USUAL_RATE = 20
-/** Longer than two of the load balancer's own timeouts, so that a client sees every response. */
-const PATIENCE_MS = 70_000
+const FORM = Buffer.from('item=1')
+const UPLOAD = Buffer.alloc(100_000, 'upload ')
 
-/** Sends HTTPS requests at a steady rate, without waiting for earlier responses. It never retries. */
+/**
+ * Sends HTTPS requests at a steady rate, without waiting for earlier responses. They take turns on new,
+ * busy and idling HTTP/1 connections, and on HTTP/2 connections through a proxy that is 50 ms away.
+ */
 export class Visitors {
   /** Requests per second. */
   rate = USUAL_RATE
   readonly #balancers: readonly Host[]
   readonly #history: History
-  readonly #agents = { keeping: new Agent({ keepAlive: true, timeout: 4_000 }), closing: new Agent() }
   readonly #connections = new WeakMap<object, Pick<Request, 'openedMs' | 'balancer'>>()
 
   readonly #provider: Provider | undefined
@@ -35,45 +44,42 @@ export class Visitors {
     // Watch the ARP table, because the virtual IP can move away and back between two requests.
     const monitor = spawn('ip', ['monitor', 'neigh'], { stdio: ['ignore', 'pipe', 'inherit'] })
     createInterface(monitor.stdout).on('line', line => this.#holder(line))
+    await using proxy = await startDelayRelay({ target: { ip: ADDRESS, port: 443 }, roundTripMs: 50 })
+    const busy = createHttp1Client(new Agent({ keepAlive: true, timeout: 4_000 }))
+    const browser = createHttp2Client(proxy.address)
+    const clients = [createHttp1Client(new Agent()), busy, browser, createIdlingHttp1Client(), browser]
     for (let number = 0; !signal.aborted; number++) {
-      const asked: Promise<unknown> = this.#ask(number).then(() => open.delete(asked))
+      const client = clients[number % clients.length] as Client
+      const asked: Promise<unknown> = this.#ask(number, client).then(() => open.delete(asked))
       open.add(asked)
       await pause(1_000 / this.rate)
     }
     await Promise.all(open)
     monitor.kill()
-    this.#agents.keeping.destroy()
+    for (const client of clients) client.close()
   }
 
-  async #ask(number: number): Promise<void> {
+  async #ask(number: number, client: Client): Promise<void> {
     const id = `r${number}`
     const startMs = Date.now()
     const application = number % 3 === 0 ? 'blog' : 'shop'
     const method = number % 4 === 0 ? 'POST' : 'GET'
-    const agent = number % 5 === 0 ? this.#agents.closing : this.#agents.keeping
+    const body = method === 'GET' ? undefined : number % 8 === 0 ? UPLOAD : FORM
     let connection = { openedMs: startMs, balancer: this.#holder() }
-    const result = await new Promise<Request['result']>(resolve => {
-      const fail = (error: NodeJS.ErrnoException) => resolve(error.code ?? error.message)
-      const options = {
-        method,
-        agent,
-        headers: { host: `${application}.example.org` },
-        signal: AbortSignal.timeout(PATIENCE_MS),
-      }
-      const request = send(`https://${ADDRESS}/${id}`, options, response => {
-        const status = response.statusCode ?? 0
-        text(response).then(body => resolve(status === 200 && body !== id ? 0 : status), fail)
+    const onSocket = (socket: Socket, openEvent: string) => {
+      const known = this.#connections.get(socket)
+      if (known !== undefined) return void (connection = known)
+      socket.setMaxListeners(0).once(openEvent, () => {
+        connection = this.#connections.get(socket) ?? { openedMs: startMs, balancer: this.#holder() }
+        this.#connections.set(socket, connection)
       })
-      request.on('socket', socket => {
-        connection = this.#connections.get(socket) ?? connection
-        if (!socket.connecting) return
-        socket.once('connect', () => {
-          connection = { openedMs: startMs, balancer: this.#holder() }
-          this.#connections.set(socket, connection)
-        })
-      })
-      request.on('error', fail).end(method === 'POST' ? 'item=1' : undefined)
-    })
+    }
+    const result: Request['result'] = await client
+      .send({ domain: `${application}.example.org`, path: `/${id}`, body, onSocket })
+      .then(
+        response => (response.status === 200 && response.body !== id ? 0 : response.status),
+        (error: NodeJS.ErrnoException) => error.code ?? error.message,
+      )
     this.#history.requests.push({
       id,
       application,
