@@ -22,9 +22,10 @@ import { Visitors } from './visitors.ts'
 import { readRows, whileWriting } from './writers.ts'
 
 /**
- * Muster remembers some faults for ten minutes, and doesn't move replicas to such a host until then.
+ * Muster remembers some faults for ten minutes, and doesn't move replicas to such a host until then. Behind
+ * a trusted proxy, a connection that a fault has cut keeps an old HAProxy worker alive for 920 s.
  */
-const SETTLE_MS_MAX = 12 * 60_000
+const SETTLE_MS_MAX = 17 * 60_000
 const SHIPPING_MS = 10_000
 const SHOWN_OF_EACH_KIND = 12
 
