@@ -9,14 +9,16 @@ import {
 import { type Clock, sleep } from '../../base/tools/index.ts'
 import type { AccessRecord, Balancer } from '../../balancer/haproxy/index.ts'
 import { parseReplicaNumber, type Supervisor } from '../../host/supervisor/index.ts'
-import { ACCESS_LOG, type HostLogs, toServiceName } from '../../host/logs/index.ts'
+import { ACCESS_LOG, type HostLogs, type LogSearch, toServiceName } from '../../host/logs/index.ts'
 
 export interface LogSources {
   readonly supervisor: Supervisor
   /**
    * This host's load balancer, if it has one. It is used to add member names to HAProxy's log lines.
    */
-  readonly balancer: Pick<Balancer, 'parseAccessLine' | 'addMemberNames'> | undefined
+  readonly balancer:
+    | Pick<Balancer, 'parseAccessLine' | 'addMemberNames' | 'listServerNames'>
+    | undefined
 }
 
 /** How often a waiting request checks for new log lines. Each check takes 0.1 ms per service. */
@@ -61,11 +63,12 @@ export async function handleLogsRequest(
  */
 function readLogPage(
   { supervisor, balancer }: LogSources,
-  { service, grep, after, since, last }: RequestOf<'GET /v1/logs'>,
+  { service, grep, after, since, last, matches }: RequestOf<'GET /v1/logs'>,
 ): LogPage {
   const { lines, next, more } = supervisor.readLogs({
     sinceMs: since,
     last,
+    lastMatches: matches,
     // The access log has far more lines than the services' logs, so it is only included if it is
     // requested by name or in a search.
     isWanted: name =>
@@ -73,24 +76,43 @@ function readLogPage(
         ? name !== ACCESS_LOG || grep !== undefined
         : parseReplicaNumber(service, name) !== undefined,
     isShown: service === ACCESS_LOG ? isShownInAccessLog : undefined,
+    searchOf: grep === undefined ? undefined : name => createSearch(balancer, name, grep),
     after: after === undefined ? undefined : parsePositions(after),
   })
-  const reportOf = (name: string, atMs: number, text: string): LogLineReport => {
+  const reports = lines.map(({ service: name, atMs, text }): LogLineReport => {
     const record = name === ACCESS_LOG ? balancer?.parseAccessLine(text) : undefined
     if (record !== undefined) return toAccessLineReport(record)
     const line = name === 'haproxy' ? (balancer?.addMemberNames(text) ?? text) : text
     return { at: new Date(atMs).toISOString(), service: name, line }
-  }
-  const reports = lines
-    .filter(line => line.service !== ACCESS_LOG || isShownInAccessLog(line.text))
-    .flatMap(line => {
-      const report = reportOf(line.service, line.atMs, line.text)
-      // A line of zero length is a notice that some lines were deleted before they were read. Show it
-      // even if it doesn't match `grep`, so that the user knows that the search missed those lines.
-      const isGap = line.begin === line.end
-      return grep === undefined || isGap || report.line.includes(grep) ? [report] : []
-    })
+  })
   return { lines: reports, next: formatPositions(next), more }
+}
+
+/** Returns a search for `grep` in a service's lines as they are shown, which may differ from how they are stored. */
+function createSearch(balancer: LogSources['balancer'], service: string, grep: string): LogSearch {
+  if (service === 'haproxy')
+    return {
+      matches: text => (balancer?.addMemberNames(text) ?? text).includes(grep),
+      requiredText: undefined,
+    }
+  if (service !== ACCESS_LOG) return { matches: text => text.includes(grep), requiredText: grep }
+  return {
+    matches(text) {
+      const record = balancer?.parseAccessLine(text)
+      return isShownInAccessLog(text) && (record ? formatAccessLine(record) : text).includes(grep)
+    },
+    requiredText: findStoredPart(grep, balancer?.listServerNames() ?? []),
+  }
+}
+
+/**
+ * Returns the longest part of a search that a stored line of the access log must contain in order to
+ * match. That excludes the separators, and the words that parsing and `formatAccessLine` add.
+ */
+export function findStoredPart(grep: string, serverNames: readonly string[]): string | undefined {
+  const added = ['ms', 'SH', 'sH', '*', '-', 'grpc-status', ...serverNames]
+  const parts = grep.split(/[ /:=[\]]/).sort((a, b) => b.length - a.length)
+  return parts.find(part => !added.some(word => word.includes(part)))
 }
 
 /**
@@ -132,23 +154,24 @@ function isShownInAccessLog(line: string): boolean {
   return line !== '' && !line.startsWith('Proxy ')
 }
 
-/**
- * Converts an access log record to a report whose line looks like `10.0.0.9 GET /cart 200 12 ms
- * web/web-2 host=shop.example id=…`.
- */
-function toAccessLineReport(record: AccessRecord): LogLineReport {
-  const { atMs, client, method, path, status, durationMs: ms, pool, server, ending, host, id } = record
-  const endedEarly = ending !== '--'
-  const parts = [client, method, path || '*', status < 0 ? '-' : status, `${ms} ms`]
+/** Returns a line such as `10.0.0.9 GET /cart 200 12 ms web/web-2 host=shop.example id=…`. */
+export function formatAccessLine(record: AccessRecord): string {
+  const { client, method, path, status, durationMs, pool, server, ending, host, id } = record
+  const parts = [client, method, path || '*', status < 0 ? '-' : status, `${durationMs} ms`]
   parts.push(`${pool}/${server ?? '-'}`)
-  if (endedEarly) parts.push(ending)
+  if (ending !== '--') parts.push(ending)
   if (record.grpcStatus) parts.push(`grpc-status=${record.grpcStatus}`)
   if (host !== undefined) parts.push(`host=${host}`)
   if (id !== undefined) parts.push(`id=${id}`)
+  return parts.join(' ')
+}
+
+function toAccessLineReport(record: AccessRecord): LogLineReport {
+  const { atMs, client, method, path, status, durationMs: ms, pool, server, ending, host, id } = record
   return {
     at: new Date(atMs).toISOString(),
     service: ACCESS_LOG,
-    line: parts.join(' '),
+    line: formatAccessLine(record),
     request: {
       ...(id === undefined ? {} : { id }),
       client,
@@ -159,7 +182,7 @@ function toAccessLineReport(record: AccessRecord): LogLineReport {
       pool,
       ...(status < 0 ? {} : { status }),
       ...(server === undefined ? {} : { server }),
-      ...(endedEarly ? { ending } : {}),
+      ...(ending === '--' ? {} : { ending }),
     },
   }
 }

@@ -385,6 +385,12 @@ export class Balancer implements AsyncDisposable {
     })
   }
 
+  /** Returns every name that `parseAccessLine` may give to a server. */
+  listServerNames(): string[] {
+    const { decisions, layout } = this.#parts.reconciler
+    return [...decisions.table.all().map(({ wanted }) => wanted.name), ...layout.listMembersInSlots()]
+  }
+
   /** Returns true if HAProxy writes an access log that `parseAccessLine` can parse. */
   writesAccessLog(): boolean {
     const { loaded } = this.#parts.control

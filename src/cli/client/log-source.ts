@@ -21,6 +21,8 @@ export interface LogStart {
   readonly sinceMs?: number | undefined
   /** Reads only the newest `count` lines. */
   readonly count?: number | undefined
+  /** Lets a search skip the lines before this many of its newest matches. */
+  readonly matches?: number | undefined
 }
 
 /**
@@ -74,8 +76,9 @@ export class HostLogSource {
     }
   }
 
-  #buildQuery({ sinceMs, count }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
-    const start = this.#after === undefined ? { since: sinceMs, last: count } : { after: this.#after }
+  #buildQuery({ sinceMs, count, matches }: LogStart, waitMs: number): ClientRequestOf<'GET /v1/logs'> {
+    const start =
+      this.#after === undefined ? { since: sinceMs, last: count, matches } : { after: this.#after }
     return { node: this.node, ...this.#filter, ...start, wait: waitMs }
   }
 }

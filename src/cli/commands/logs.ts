@@ -99,9 +99,8 @@ export async function runLogs(name: string | undefined, options: LogsOptions): P
     : [createSource(replica?.node)]
   const printer = new LogPrinter(chooseLineFormatter(service, options), allHosts ? HOLD_MS : 0)
 
-  // With `--grep`, read the whole log, because the newest matching lines can be anywhere in it.
-  const countToRead = grep === undefined || count === 0 ? count : undefined
-  const lines = mergeLinesByTime(sources, { sinceMs, count: countToRead }, signal)
+  const newest = grep === undefined || count === 0 ? { count } : { matches: count }
+  const lines = mergeLinesByTime(sources, { sinceMs, ...newest }, signal)
   const hasPrinted = await printExistingLines(lines, count, printer)
   if (signal.aborted) return
   await throwIfAllFailed(sources, createSource, socket, signal)

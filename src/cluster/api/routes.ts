@@ -88,6 +88,12 @@ export const ROUTES = {
         .describe(
           'Returns only this many of the newest lines. By default, the response starts with the oldest line.',
         ),
+      matches: params
+        .wholeNumber(z.int().min(1).max(LINES_MAX, `must be at most ${LINES_MAX}`))
+        .optional()
+        .describe(
+          'Speeds up a search with `grep` if you only need this many of the newest matches. The pages may still contain older matches. Ignored if `after` or `last` is set.',
+        ),
       wait: params
         .waitTimeSchema(LOGS_WAIT_MS_MAX)
         .describe(

@@ -12,6 +12,7 @@
 export const loadShipper = async () => (await import('./shipping/drivers/shipper.ts')).Shipper
 
 export { type CopyAttempt, copyLog } from './copy-log.ts'
+export type { LogSearch } from './drivers/log-search.ts'
 export { type KeptLines, LogTail } from './drivers/log-tail.ts'
 export {
   ACCESS_LOG,

@@ -145,6 +145,11 @@ export class ServerLayout {
     return address === undefined || slot?.lastOccupant === address ? slot?.member : undefined
   }
 
+  /** Returns every name that `findMemberInSlot` may return. */
+  listMembersInSlots(): string[] {
+    return [...this.#slots.values()].flatMap(({ slots }) => slots.flatMap(({ member }) => member ?? []))
+  }
+
   isFreeSlot(server: string): boolean {
     const slot = this.#findSlot(server)
     return this.usesSlots && slot !== undefined && slot.occupant === undefined

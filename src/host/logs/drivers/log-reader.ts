@@ -1,5 +1,5 @@
 import { closeSync, fstatSync, openSync, readSync } from 'node:fs'
-import { type OutputLine, splitLines, decodeLine } from '../line-splitter.ts'
+import { decodeLine, LINE_BYTES_MAX, type OutputLine, splitLines } from '../line-splitter.ts'
 import { BLOCK_BYTES, skipHole } from './log-holes.ts'
 import { LogTimes } from './log-times.ts'
 import { timesFilePath } from './log-tail.ts'
@@ -26,6 +26,8 @@ export class LogReader implements Disposable {
   readonly #fd: number
   readonly #times: LogTimes
   readonly #isShown: (text: string) => boolean
+  #buffer = Buffer.alloc(0)
+  /** The part of `#buffer` that was read last. */
   #chunk = Buffer.alloc(0)
   #chunkOffset = 0
 
@@ -122,6 +124,16 @@ export class LogReader implements Disposable {
     }
   }
 
+  /**
+   * Returns the bytes of the log from a position on. It returns at most `bytesMax`, and fewer if it
+   * already has some in memory. They are only valid until the next call to this reader.
+   */
+  readBytes(position: number, bytesMax: number): Buffer {
+    const cached = position < this.#chunkOffset ? 0 : this.#chunkOffset + this.#chunk.length - position
+    const length = cached > LINE_BYTES_MAX ? Math.min(cached, bytesMax) : bytesMax
+    return this.#read(position, Math.min(length, this.end - position))
+  }
+
   [Symbol.dispose](): void {
     closeSync(this.#fd)
     this.#times[Symbol.dispose]()
@@ -160,7 +172,7 @@ export class LogReader implements Disposable {
   }
 
   #linesBetween(begin: number, end: number): readonly OutputLine[] {
-    const bytes = this.#read(begin, Math.min(end - begin, CHUNK_BYTES))
+    const bytes = this.#read(begin, Math.min(end - begin, LINE_BYTES_MAX + 1))
     const lines = splitLines(bytes)
     if (lines.length > 0 || bytes.length === 0) return lines
     // Each timestamp in the `.times` file covers a byte range of the log, and that range can end in the
@@ -171,8 +183,9 @@ export class LogReader implements Disposable {
   #read(offset: number, length: number): Buffer {
     const begin = offset - this.#chunkOffset
     if (begin < 0 || begin + length > this.#chunk.length) {
-      const chunk = Buffer.alloc(CHUNK_BYTES)
-      this.#chunk = chunk.subarray(0, readSync(this.#fd, chunk, 0, CHUNK_BYTES, offset))
+      const size = Math.max(length, CHUNK_BYTES)
+      if (this.#buffer.length < size) this.#buffer = Buffer.allocUnsafe(size)
+      this.#chunk = this.#buffer.subarray(0, readSync(this.#fd, this.#buffer, 0, size, offset))
       this.#chunkOffset = offset
       return this.#chunk.subarray(0, length)
     }

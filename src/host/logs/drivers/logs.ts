@@ -2,6 +2,7 @@ import { existsSync, readdirSync, statSync, truncateSync, utimesSync } from 'nod
 import { join } from 'node:path'
 import { hasCode } from '../../../base/tools/index.ts'
 import { type StoredLine, LogReader } from './log-reader.ts'
+import { findNewestMatches, type LogSearch, searchLog } from './log-search.ts'
 import { deleteLog, type KeptLines, timesFilePath } from './log-tail.ts'
 import { LogTimes } from './log-times.ts'
 
@@ -24,6 +25,13 @@ export interface LogQuery {
   readonly sinceMs?: number | undefined
   /** Selects this many of the newest lines. Ignored if `after` is set. */
   readonly last?: number | undefined
+  /** Returns only the lines that match their service's search. A page can then be empty. */
+  readonly searchOf?: ((service: string) => LogSearch) | undefined
+  /**
+   * Lets a search skip the lines before this many of its newest matches, if it finds them quickly.
+   * Ignored if `after` or `last` is set.
+   */
+  readonly lastMatches?: number | undefined
 }
 
 /** For each log, the position after the last line that was read. */
@@ -45,6 +53,10 @@ interface ServiceLine extends StoredLine {
 }
 
 const PAGE_BYTES_MAX = 256 * 1024
+/** A step of a search counts as this many bytes of a page, so that a page without matches ends too. */
+const SEARCH_STEP_BYTES = PAGE_BYTES_MAX / 64
+/** The logs share these steps in a search for the newest matches. */
+const NEWEST_MATCHES_STEPS = { all: 256, perLogMin: 8 }
 const SUFFIX = '.log'
 
 /**
@@ -71,9 +83,9 @@ export function readLogs(directory: string, query: LogQuery): ServiceLogPage {
   let bytes = 0
   for (const line of logs.linesAfter(positions)) {
     if (bytes > PAGE_BYTES_MAX) return { lines, next: positions, more: true }
-    lines.push(line)
+    if (!('isStep' in line)) lines.push(line)
     positions.set(line.log, line.end)
-    bytes += line.end - line.begin
+    bytes += 'isStep' in line ? SEARCH_STEP_BYTES : line.end - line.begin
   }
   return { lines, next: positions, more: false }
 }
@@ -141,22 +153,28 @@ function eraseLogKeepingSize(path: string): void {
  * Yields the lines after a position. If some of them are already deleted, first yields a notice with the
  * number of missed bytes.
  */
-function* readLinesWithGapNotice(reader: LogReader, position: number): Generator<StoredLine> {
+function* readLinesWithGapNotice(
+  reader: LogReader,
+  position: number,
+  search: LogSearch | undefined,
+): Generator<StoredLine> {
   const { begin } = reader
   if (position < begin) {
     const text = `(muster: ${begin - position} bytes of this log were deleted before they were read)`
     yield { atMs: reader.timeAt(begin), text, begin, end: begin }
   }
-  yield* reader.linesAfter(position)
+  yield* search === undefined ? reader.linesAfter(position) : searchLog(reader, position, search)
 }
 
 class OpenLogs implements Disposable {
   readonly #readers = new Map<string, LogReader>()
+  readonly #searchOf: (log: string) => LogSearch | undefined
 
   constructor(
     directory: string,
-    { isWanted, logs = listLogNames(directory), isShown = () => true }: LogQuery,
+    { isWanted, logs = listLogNames(directory), isShown = () => true, searchOf }: LogQuery,
   ) {
+    this.#searchOf = log => searchOf?.(toServiceName(log))
     for (const log of logs.filter(name => isWanted(toServiceName(name)))) {
       try {
         this.#readers.set(log, new LogReader(join(directory, `${log}${SUFFIX}`), isShown))
@@ -167,9 +185,10 @@ class OpenLogs implements Disposable {
     }
   }
 
-  findStartPositions({ after, sinceMs = 0, last }: LogQuery): Map<string, number> {
+  findStartPositions({ after, sinceMs = 0, last, lastMatches }: LogQuery): Map<string, number> {
     if (after !== undefined)
       return this.#collectPositions((reader, log) => after.get(log) ?? reader.begin)
+    if (last === undefined && lastMatches) return this.#findPositionsOfMatches(lastMatches, sinceMs)
     if (last === undefined) return this.#collectPositions(reader => reader.findPositionSince(sinceMs))
     const newest = [...this.#readers].flatMap(([log, reader]) =>
       reader.readLastLines(last).map(({ atMs, begin }) => ({ log, atMs, begin })),
@@ -180,11 +199,19 @@ class OpenLogs implements Disposable {
     return positions
   }
 
-  /** Merges the lines of all logs by time. */
-  *linesAfter(positions: LogPositions): Generator<ServiceLine> {
+  /**
+   * Merges the lines of all logs by time. A log's position moves past a step of a search right away, so
+   * that the next page doesn't repeat the step.
+   */
+  *linesAfter(positions: Map<string, number>): Generator<ServiceLine> {
+    const readNext = (log: string, lines: Generator<StoredLine>) => {
+      const next = lines.next()
+      if (next.done !== true && 'isStep' in next.value) positions.set(log, next.value.end)
+      return next
+    }
     const sources = [...this.#readers].map(([log, reader]) => {
-      const lines = readLinesWithGapNotice(reader, positions.get(log) ?? 0)
-      return { log, lines, next: lines.next() }
+      const lines = readLinesWithGapNotice(reader, positions.get(log) ?? 0, this.#searchOf(log))
+      return { log, lines, next: readNext(log, lines) }
     })
     for (;;) {
       let oldest: (typeof sources)[number] | undefined
@@ -194,12 +221,30 @@ class OpenLogs implements Disposable {
       }
       if (oldest === undefined || oldest.next.done === true) return
       yield { service: toServiceName(oldest.log), log: oldest.log, ...oldest.next.value }
-      oldest.next = oldest.lines.next()
+      oldest.next = readNext(oldest.log, oldest.lines)
     }
   }
 
   [Symbol.dispose](): void {
     for (const reader of this.#readers.values()) reader[Symbol.dispose]()
+  }
+
+  /** A log that couldn't be searched quickly starts at the time of the oldest wanted match. */
+  #findPositionsOfMatches(count: number, sinceMs: number): Map<string, number> {
+    const { all, perLogMin } = NEWEST_MATCHES_STEPS
+    const stepsMax = Math.max(perLogMin, all / this.#readers.size)
+    const found = new Map<string, StoredLine[] | undefined>()
+    for (const [log, reader] of this.#readers) {
+      const search = this.#searchOf(log)
+      found.set(log, search && findNewestMatches(reader, search, count, stepsMax))
+    }
+    const times = [...found.values()].flatMap((lines = []) => lines.map(({ atMs }) => atMs))
+    const oldestMs = Math.max(sinceMs, times.sort((a, b) => b - a)[count - 1] ?? 0)
+    return this.#collectPositions((reader, log) => {
+      const lines = found.get(log)
+      if (lines === undefined) return reader.findPositionSince(oldestMs)
+      return lines.find(({ atMs }) => atMs >= oldestMs)?.begin ?? reader.end
+    })
   }
 
   #collectPositions(positionOf: (reader: LogReader, log: string) => number): Map<string, number> {
