@@ -47,6 +47,11 @@ export class HostAddresses {
     return { ip, failure }
   }
 
+  /** Returns true if the last lookup of every tracked name has succeeded. */
+  hasAllAddresses(): boolean {
+    return this.#hosts.values().every(({ ip, failure }) => ip !== undefined && failure === undefined)
+  }
+
   /**
    * Sets the host names to keep resolved, and forgets all others. The promise resolves once the lookups
    * that were due have finished. It never rejects.

@@ -11,10 +11,10 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
-import { until } from '../../../../test/harness/wait.ts'
+import { BROKEN_MS, until } from '../../../../test/harness/wait.ts'
 import { VirtualClock } from '../../../../test/simulator/index.ts'
 import { poolContext, providerConformance } from '../../../../test/support/provider-conformance.ts'
-import { formatAddress, Scope } from '../../../base/tools/index.ts'
+import { type Clock, formatAddress, Scope, systemClock } from '../../../base/tools/index.ts'
 import type { PoolContext, Provider } from '../provider.ts'
 import { HostAddresses } from '../drivers/host-addresses.ts'
 import { startFileProvider } from './file-provider.ts'
@@ -101,6 +101,21 @@ test.each<[string, (path: string) => void, RegExp]>([
   const provider = await start(path, scope)
   await until(() => problem.test(textOf(provider)))
   expect(provider.list()).toHaveProperty('unknown')
+})
+
+test('a file is not read again until it changes (O51)', async () => {
+  await using scope = new Scope()
+  const path = join(directoryIn(scope), 'servers.json')
+  write(path, '10.0.0.1:80')
+  const pauses: number[] = []
+  const after: Clock['after'] = (delayMs, callback) => {
+    pauses.push(delayMs)
+    return systemClock.after(delayMs < 10_000 ? delayMs : BROKEN_MS * 2, callback)
+  }
+  const provider = await start(path, scope, { clock: { ...systemClock, after } })
+  await until(() => pauses.at(-1) === 10_000)
+  write(path, '10.0.0.2:80')
+  await until(() => textOf(provider) === '10.0.0.2:80')
 })
 
 test('each new version of a file is only used if root can trust the file', async () => {

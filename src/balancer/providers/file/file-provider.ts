@@ -6,20 +6,22 @@ import {
   messageOf,
   readRegularFile,
   type Scope,
-  sleep,
   withTimeout,
 } from '../../../base/tools/index.ts'
 import type { PassCause } from '../../haproxy/index.ts'
 import { SERVER_NAME, type Source, type WantedServer } from '../../pool/index.ts'
 import type { ServerListing, PoolContext, Provider } from '../provider.ts'
+import { FileChanges } from '../drivers/file-changes.ts'
 import { HostAddresses } from '../drivers/host-addresses.ts'
 import { parseTargets, type Target, type Targets } from './targets.ts'
 
-/**
- * The interval at which the file is read. It is polled, because the kernel's change notifications would
- * miss a swapped symlink, a directory that is created later, and all changes on a network disk.
- */
+/** The interval at which the file is checked for changes. */
 const POLL_MS = 500
+/**
+ * The interval at which an unchanged file is read anyway, because a network disk may cache its
+ * modification time, and because its host names have to be resolved again.
+ */
+const UNCHANGED_READ_MS = 10_000
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
 /**
@@ -65,10 +67,7 @@ class FileProvider implements Provider {
    * file is checked again at `dueMs`, even if its contents haven't changed.
    */
   #last: { readonly text: string; readonly found: Targets | string; readonly dueMs: number } | undefined
-  /**
-   * Caches the last listing, because rebuilding it on every poll would take 5% of a core for 10,000
-   * targets.
-   */
+  /** Caches the last listing, because rebuilding it takes 25 ms for 10,000 targets. */
   #cachedListing:
     | { readonly found: Targets; readonly ips: string; readonly listing: ServerListing }
     | undefined
@@ -96,12 +95,16 @@ class FileProvider implements Provider {
     const { clock } = this.#context
     const firstPoll = Promise.withResolvers<void>()
     scope.defer(() => this.#addresses.trackNames([]))
+    const changes = scope.use(new FileChanges(this.#path, POLL_MS, clock))
     scope.run(async signal => {
       while (!signal.aborted) {
+        const before = this.#cachedListing?.listing
         const listing = await this.#poll(signal)
         if (!signal.aborted) this.#publish(listing)
         firstPoll.resolve()
-        await sleep(clock, POLL_MS, signal).catch(() => undefined) // rejects only when aborted
+        // Read a changed file once more, because a second write can leave its size and times the same.
+        const isSettled = listing === before && this.#addresses.hasAllAddresses()
+        await changes.wait(isSettled ? UNCHANGED_READ_MS : POLL_MS, signal)
       }
     })
     const timer = clock.after(FIRST_POLL_MS_MAX, firstPoll.resolve)
