@@ -134,8 +134,11 @@ async function collectServerFacts(
   const { pools, drifts } = balancer.status()
   const node = serf.local().name
   const statistics = await readStatistics(sources)
-  const byName = Map.groupBy(statistics, row => row.server)
-  const byAddress = Map.groupBy(statistics, row => row.address)
+  const rows = {
+    byPath: new Map(statistics.map(row => [`${row.backend}/${row.server}`, row])),
+    byName: Map.groupBy(statistics, row => row.server),
+    byAddress: Map.groupBy(statistics, row => row.address),
+  }
   const sites =
     searchTerm === undefined ? undefined : findMatchingContainersAndRoutes(sources, searchTerm)
   const belongsToSite = (server: PoolServer) =>
@@ -166,7 +169,7 @@ async function collectServerFacts(
       reason: toSentence(reason),
       why: reason.code,
       haproxyWeight: weight, // overwritten by the next line if HAProxy has the server
-      ...findServerStatistics(byName, byAddress, server, series),
+      ...findServerStatistics(rows, server, series),
       recent: series?.recentRequests(clock.nowMs()) ?? NO_REQUESTS,
       drift: drift && { outcome: toSentence(drift), agoMs: clock.nowMs() - drift.atMs },
       probe: target && (await probeServer(sources, target, probeMs)),
@@ -217,29 +220,40 @@ async function readStatistics({
 
 type PoolServer = ServerStatus & { readonly pool: string }
 
-type Rows = ReadonlyMap<string | undefined, readonly ServerStatistics[]>
+interface StatisticsRows {
+  /** Keyed by `backend/server`. */
+  readonly byPath: ReadonlyMap<string, ServerStatistics>
+  readonly byName: ReadonlyMap<string, readonly ServerStatistics[]>
+  readonly byAddress: ReadonlyMap<string | undefined, readonly ServerStatistics[]>
+}
 
-function findServerStatistics(
-  byName: Rows,
-  byAddress: Rows,
-  server: PoolServer,
-  series: Series | undefined,
-): Partial<ServerFacts> {
+/**
+ * Prefers the backend that is named after the pool. A user's template may give the backend another name,
+ * in which case this returns the first row that matches.
+ */
+function findMainRow({ byPath, byName, byAddress }: StatisticsRows, server: PoolServer) {
   const address = formatAddress(server)
+  const own = byPath.get(`${server.pool}/${server.slot ?? server.name}`)
+  if (own?.address === address) return own
   // A free slot in HAProxy keeps its last address, so the slot's name must match too.
   const rows =
     server.slot === undefined
       ? [...(byAddress.get(address) ?? []), ...(byName.get(server.name) ?? [])]
       : (byAddress.get(address) ?? []).filter(row => row.server === server.slot)
-  // Prefer the backend that is named after the pool. A user's template may give the backend another
-  // name, in which case use the first row that matched.
-  const mainRow = rows.find(row => row.backend === server.pool) ?? rows[0]
+  return rows.find(row => row.backend === server.pool) ?? rows[0]
+}
+
+function findServerStatistics(
+  rows: StatisticsRows,
+  server: PoolServer,
+  series: Series | undefined,
+): Partial<ServerFacts> {
+  const mainRow = findMainRow(rows, server)
   if (mainRow === undefined) return {}
   const { status, weight, check, statusAgeMs, traffic } = mainRow
   // Each pool has a second backend with the same servers, for requests that are unsafe to retry. Add
   // its traffic too.
-  const rowsWithSameName = server.slot === undefined ? byName.get(mainRow.server) : rows
-  const unsafe = rowsWithSameName?.find(row => row.backend === `${mainRow.backend}.unsafe`)
+  const unsafe = rows.byPath.get(`${mainRow.backend}.unsafe/${mainRow.server}`)
   const total = unsafe === undefined ? traffic : addTraffic(traffic, unsafe.traffic)
   // Take these counts from the agent's metrics, because HAProxy's counters include errors from earlier
   // releases and are reset by a reload.
