@@ -186,6 +186,19 @@ test.each([false, true])(
   },
 )
 
+test('with reuse_unsafe, a POST never uses a connection that has been idle for more than half a second', async () => {
+  const connections = new Set<object>()
+  const servers = await serversWith(1, ({ method, socket }, response) => {
+    if (method === 'POST') connections.add(socket)
+    response.end()
+  })
+  // After a burst, HAProxy takes a long time to close all idle connections.
+  const extra = { global: ['nbthread 1'], pools: { web: ['default-server pool-purge-delay 1h'] } }
+  const site = await siteWith(servers, { pools: { web: { reuse_unsafe: true } }, extra })
+  await curl('--rate', '100/m', '--data', 'x', `${site.http}/[1-4]`)
+  expect(connections.size).toBe(4)
+})
+
 test('a POST to a hung server fails with an error, even if its client stalls while sending the body', async () => {
   const server = await web('127.0.21.2', freshPort(), () => undefined)
   // The server doesn't even close its side of the connection.

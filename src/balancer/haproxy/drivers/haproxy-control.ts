@@ -16,7 +16,7 @@ import {
   type FileReference,
 } from '../file/attachments.ts'
 import { listBindAddresses, parseStructure, type ConfigStructure } from '../file/config-structure.ts'
-import { poolMarkCommand, type PoolMark } from '../file/lua.ts'
+import { poolMarkCommands, type PoolMark } from '../file/lua.ts'
 import { OLD_WORKERS_SOCKET } from '../file/old-workers.ts'
 import { extractMapEntries } from '../file/domain-maps.ts'
 import {
@@ -241,7 +241,7 @@ export class HaproxyControl {
   async markPools(mark: PoolMark, pools: readonly string[]): Promise<void> {
     if (pools.length === 0) return
     // HAProxy 2.6 needs experimental mode for `set var`.
-    const lines = ['experimental-mode on', ...pools.map(pool => poolMarkCommand(mark, pool))]
+    const lines = ['experimental-mode on', ...poolMarkCommands(mark, pools)]
     await this.#withSession(session => Promise.all(lines.map(line => session.command(line))))
   }
 

@@ -4,7 +4,12 @@ import {
   ONLY_QUEUE_CONNECTIONS,
   RETRYABLE_BYTES_MAX,
 } from '../config/config.ts'
-import { triedServersExpression, UPLOAD_TIMEOUT_MS } from './lua.ts'
+import {
+  poolMarkVariable,
+  timedConnectionExpression,
+  triedServersExpression,
+  UPLOAD_TIMEOUT_MS,
+} from './lua.ts'
 import { BODY_LENGTH } from './client-protection.ts'
 import { NO_AUTOMATIC_SNI_LINES } from './data.ts'
 
@@ -358,7 +363,7 @@ const REQUEST_RULES = `
 {{#each turnLines}}
     {{this}}
 {{/each}}
-    http-request set-priority-offset date(0,ms),mod(200000),mul(-2) if { date,sub({{lifoVariable}}) -m int lt 0 }
+    http-request set-priority-offset date(0,ms),mod(200000),mul(-2) if { date,sub(${poolMarkVariable('lifo')}) -m int lt 0 } { date,sub({{lifoVariable}}) -m int lt 0 }
 {{#if settings.error_page}}
     http-error status 503 content-type "text/html; charset=utf-8" file {{settings.error_page}} hdr Retry-After 1 hdr Cache-Control no-store
 {{/if}}`
@@ -418,6 +423,12 @@ const QUEUE_SERVER = `
 const REUSE = `
     http-reuse {{#if h2}}safe{{else}}always{{/if}}`
 
+/** A pool with `serverOptions` can't have a timed name, for the reason that `RETRYABLE` gives. */
+function unsafeConnectionName(evaluations: number): string {
+  const timed = timedConnectionExpression('{{name}}', evaluations)
+  return `{{#if hasTimedConnections}}${timed}{{else}}${triedServersExpression('{{name}}', evaluations)}{{/if}}`
+}
+
 /**
  * The settings for requests that must not be executed twice. Each request gets a new connection,
  * because an idle connection may be dead if its host is gone or the server is just closing it. With
@@ -439,13 +450,13 @@ const UNSAFE = `
 {{/each}}${REUSE}
     default-server {{#if settings.reuse_unsafe}}pool-purge-delay 100ms{{else}}pool-max-conn 0{{/if}}
 .if version_before(3.0)
-    default-server sni ${triedServersExpression('{{name}}', 1)}
+    default-server sni ${unsafeConnectionName(1)}
 {{#unless serverTls}}
 .elif version_atleast(3.2)
-    default-server pool-conn-name ${triedServersExpression('{{name}}', 1)}
+    default-server pool-conn-name ${unsafeConnectionName(1)}
 {{/unless}}
 .else
-    default-server sni ${triedServersExpression('{{name}}', 2)}
+    default-server sni ${unsafeConnectionName(2)}
 .endif
 {{#if stickOn}}
     stick on {{stickOn}} table {{name}}

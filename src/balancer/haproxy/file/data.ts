@@ -488,6 +488,8 @@ function poolData(name: string, config: BalancerConfig, pool: PoolSettings) {
      */
     serverOptions: serverOptions(pool),
     serverTls: pool.server_tls !== null,
+    /** True if the names of the connections for POSTs limit their idle time. */
+    hasTimedConnections: pool.reuse_unsafe && serverOptions(pool) === '',
     extra: extraLines(findExtraLines(config.extra.pools, name), `pools.${name}`),
   }
 }

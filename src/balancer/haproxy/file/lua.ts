@@ -79,6 +79,11 @@ const INTERIM_ROOM_BYTES_MIN = 2_048
  */
 const FAILURES_MAX = 3
 
+/** With `reuse_unsafe`, an idle connection is never reused after this time. gunicorn closes it after 2 s. */
+const IDLE_MS_MAX = 500
+const RECORD_SERVER = 'srv_name,concat(/,txn.muster_tried),set-var(txn.muster_tried)'
+const ADD_ATTEMPTS = 'concat(=,txn.muster_tried),concat(=,txn.muster_sent)'
+
 /**
  * Returns an expression that records which servers a request has tried, in a list such as
  * `slot2/slot1/`. While the list is short, the `field` converter ends the evaluation, so an ordinary
@@ -86,12 +91,15 @@ const FAILURES_MAX = 3
  * @param evaluations how many times HAProxy evaluates the expression per attempt
  */
 export function triedServersExpression(pool: string, evaluations: number): string {
-  return [
-    'srv_name,concat(/,txn.muster_tried),set-var(txn.muster_tried)',
-    `field(${FAILURES_MAX + 2},/)`,
-    'concat(=,txn.muster_tried),concat(=,txn.muster_sent)',
-    `lua.muster_attempt(${pool},${evaluations})`,
-  ].join()
+  return `${RECORD_SERVER},field(${FAILURES_MAX + 2},/),${ADD_ATTEMPTS},lua.muster_attempt(${pool},${evaluations})`
+}
+
+/**
+ * Like `triedServersExpression`, but always runs Lua, and yields a value that changes every `IDLE_MS_MAX`.
+ * HAProxy only reuses a connection with the same name, so this value limits its idle time.
+ */
+export function timedConnectionExpression(pool: string, evaluations: number): string {
+  return `${RECORD_SERVER},${ADD_ATTEMPTS},lua.muster_timed_attempt(${pool},${evaluations})`
 }
 
 /**
@@ -101,9 +109,13 @@ export function triedServersExpression(pool: string, evaluations: number): strin
  */
 export type PoolMark = 'starting' | 'lifo'
 
-/** Returns the name of HAProxy's variable that holds the expiry time of a pool's `PoolMark`. */
-export function poolMarkVariable(mark: PoolMark, pool: string): string {
-  return `proc.muster_${mark}.${pool.replaceAll(/\W/g, '_')}`
+/**
+ * Returns the name of HAProxy's variable that holds the expiry time of a pool's `PoolMark` or, without
+ * `pool`, the latest of all pools. A rule for every request tests the latter first, because before
+ * version 3.1, HAProxy finds a variable by going through the variables of all pools.
+ */
+export function poolMarkVariable(mark: PoolMark, pool?: string): string {
+  return `proc.muster_${mark}${pool === undefined ? '' : `.${pool.replaceAll(/\W/g, '_')}`}`
 }
 
 /**
@@ -112,9 +124,11 @@ export function poolMarkVariable(mark: PoolMark, pool: string): string {
  */
 const POOL_MARK_SECONDS: Record<PoolMark, number> = { starting: 15, lifo: 5 }
 
-/** Returns the command that sets a `PoolMark`, or renews it. */
-export function poolMarkCommand(mark: PoolMark, pool: string): string {
-  return `set var ${poolMarkVariable(mark, pool)} date(${POOL_MARK_SECONDS[mark]})`
+/** Returns the commands that set a `PoolMark` for some pools, or renew it. */
+export function poolMarkCommands(mark: PoolMark, pools: readonly string[]): string[] {
+  return [...pools, undefined].map(
+    pool => `set var ${poolMarkVariable(mark, pool)} date(${POOL_MARK_SECONDS[mark]})`,
+  )
 }
 
 /**
@@ -343,4 +357,8 @@ register('muster_watch', 'tcp-res', watch, 1)
 register('muster_wait', 'http-req', wait, 1)
 register('muster_turn', 'http-req', turn, 0)
 core.register_converters('muster_attempt', attempt)
+core.register_converters('muster_timed_attempt', function(...)
+  attempt(...)
+  return tostring(now_ms() // ${IDLE_MS_MAX})
+end)
 `
