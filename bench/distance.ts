@@ -36,8 +36,8 @@ export async function distanceTable(bench: Bench): Promise<void> {
     pools: { web: { from } },
   }
   await pidsOf(tier.muster('lb', 1, { balancer }))
-  startTraefik(tier, formatAddress(siteOf(2)), [server], pem)
-  startCaddy(tier, formatAddress(siteOf(3)), [server], pem)
+  startTraefik(tier, formatAddress(siteOf(2)), [server], { pem })
+  startCaddy(tier, formatAddress(siteOf(3)), [server], { pem })
   const urls: string[] = []
   for (const host of [1, 2, 3]) {
     const relay = relays.use(

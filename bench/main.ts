@@ -17,6 +17,7 @@ import { addressTable } from './address.ts'
 import { applicationsTable, growthTable } from './applications.ts'
 import { backupTable } from './backup.ts'
 import type { Table } from './bench.ts'
+import { commandsTable } from './commands.ts'
 import { cutTable } from './cut.ts'
 import { deployTable, nextjsTable } from './deploy.ts'
 import { distanceTable } from './distance.ts'
@@ -25,6 +26,7 @@ import { healTable } from './heal.ts'
 import { idleTable, packagedNode } from './idle.ts'
 import { overloadTable } from './overload.ts'
 import { largePoolTable, manyPoolsTable } from './large-pool.ts'
+import { poolsTable } from './pools.ts'
 import { proverTable } from './prover.ts'
 import { registriesTable } from './registries.ts'
 import { memoryTable } from './memory.ts'
@@ -37,7 +39,7 @@ const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** The time limit for a run that hangs. The duration of the `memory` benchmark is added to it. */
 const DEADLINE_S = 3 * 3_600
 /** The benchmarks whose ratios are recorded in `ratios.json`. */
-const CHECKED = ['request', 'sites', 'memory', 'large-pool', 'applications']
+const CHECKED = ['request', 'sites', 'pools', 'commands', 'memory', 'large-pool', 'applications']
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: {
@@ -92,9 +94,14 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     table: manyPoolsTable,
   },
   request: {
-    what: 'CPU time per request, compared with plain HAProxy, Traefik and Caddy',
+    what: "CPU time for six kinds of a browser's traffic, compared with plain HAProxy, Traefik and Caddy",
     table: requestTable,
   },
+  pools: {
+    what: 'cost at rest, memory and routing with 300 pools, compared with 30',
+    table: poolsTable,
+  },
+  commands: { what: 'shell completion, and a search of a 500 MB log', table: commandsTable },
   rules: { what: 'CPU time that each group of HAProxy rules adds to a GET', table: rulesTable },
   sites: { what: "CPU time of a load balancer's agent with 30 sites", table: sitesTable },
   memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },

@@ -6,6 +6,13 @@ import { programPath } from '../test/harness/programs.ts'
 import type { TestProcess } from '../test/harness/test-process.ts'
 import type { Tier } from '../test/harness/tier.ts'
 
+export interface ProxyOptions {
+  /** A file with a certificate for 127.0.0.1 and its key, which turns on HTTPS. */
+  readonly pem?: string
+  /** Writes an access log to a file. */
+  readonly hasAccessLog?: boolean
+}
+
 /**
  * Starts HAProxy with a small hand-written configuration.
  * @param more extra lines for the configuration's only section
@@ -15,11 +22,13 @@ export function startHaproxy(
   site: string,
   servers: readonly string[],
   more: readonly string[],
+  { pem, hasAccessLog }: ProxyOptions = {},
 ): TestProcess {
   const lines = [
     'listen web',
-    `bind ${site}`,
+    `bind ${site}${pem ? ` ssl crt ${pem} alpn h2,http/1.1` : ''}`,
     'mode http',
+    ...(hasAccessLog ? ['log stdout format raw local0', 'option httplog'] : []),
     'balance leastconn',
     'timeout connect 5s',
     'timeout client 30s',
@@ -27,19 +36,21 @@ export function startHaproxy(
     ...more,
     ...servers.map((address, index) => `server web${index} ${address} check`),
   ]
+  const config = write(tier, 'haproxy.cfg', `${lines.join('\n  ')}\n`)
   return tier.run('haproxy', [
+    'sh',
+    '-c',
+    'exec "$0" -f "$1" >>"$1.log"',
     programPath('haproxy'),
-    '-f',
-    write(tier, 'haproxy.cfg', `${lines.join('\n  ')}\n`),
+    config,
   ])
 }
 
-/** @param pem A file with a certificate and its key, which turns on HTTPS. */
 export function startTraefik(
   tier: Tier,
   site: string,
   addresses: readonly string[],
-  pem?: string,
+  { pem, hasAccessLog }: ProxyOptions = {},
 ): TestProcess {
   const servers = addresses.map(address => ({ url: `http://${address}` }))
   const http = {
@@ -51,20 +62,21 @@ export function startTraefik(
     condaProgram('traefik'),
     '--global.checkNewVersion=false',
     `--entryPoints.web.address=${site}`,
+    ...(hasAccessLog ? [`--accessLog.filePath=${join(tier.directory, 'traefik.log')}`] : []),
     `--providers.file.filename=${write(tier, 'routes.yaml', JSON.stringify({ http, tls }))}`,
   ])
 }
 
-/** @param pem As for `startTraefik`. The certificate must be for 127.0.0.1. */
 export function startCaddy(
   tier: Tier,
   site: string,
   servers: readonly string[],
-  pem?: string,
+  { pem, hasAccessLog }: ProxyOptions = {},
 ): TestProcess {
   const [ip, port] = site.split(':')
   const head = pem === undefined ? `http://${site} {` : `https://:${port} {\n tls ${pem} ${pem}`
-  const text = `{\n admin off\n auto_https off\n default_sni 127.0.0.1\n}\n${head}\n bind ${ip}\n reverse_proxy ${servers.join(' ')}\n}\n`
+  const log = hasAccessLog ? ` log {\n output file ${join(tier.directory, 'caddy.log')}\n }\n` : ''
+  const text = `{\n admin off\n auto_https off\n default_sni 127.0.0.1\n}\n${head}\n bind ${ip}\n${log} reverse_proxy ${servers.join(' ')}\n}\n`
   const homes = { XDG_CONFIG_HOME: tier.directory, XDG_DATA_HOME: tier.directory }
   return tier.run(
     'caddy',
