@@ -62,8 +62,8 @@ export function createIdlingHttp1Client(): Client {
  */
 export function createHttp2Client(proxy: Address): Client {
   const tabs = new Map<string, { session: ClientHttp2Session; socket: Socket }>()
-  const findTab = (domain: string) => {
-    const key = `${domain} ${chooseTab()}`
+  const findTab = (domain: string, tab: number) => {
+    const key = `${domain} ${tab}`
     const open = tabs.get(key)
     if (open && !open.session.closed && !open.session.destroyed) return open
     const socket = connectTls(proxy.port, proxy.ip, { servername: domain, ALPNProtocols: ['h2'] })
@@ -72,15 +72,15 @@ export function createHttp2Client(proxy: Address): Client {
     tabs.set(key, { session, socket })
     return { session, socket }
   }
-  const sendWith = (exchange: Exchange, mayRetry: boolean): ReturnType<Client['send']> =>
+  const sendWith = (exchange: Exchange, tab: number, mayRetry: boolean): ReturnType<Client['send']> =>
     new Promise((resolve, reject) => {
       const { domain, path, body, onSocket } = exchange
-      const { session, socket } = findTab(domain)
+      const { session, socket } = findTab(domain, tab)
       onSocket(socket, 'secureConnect')
       const headers = {
         ':method': body ? 'POST' : 'GET',
         ':path': path,
-        'x-forwarded-for': `203.0.113.${chooseTab()}`,
+        'x-forwarded-for': `203.0.113.${tab}`,
         ...(body && { 'content-length': body.length }),
       }
       const stream = session.request(headers, { signal: AbortSignal.timeout(PATIENCE_MS) })
@@ -94,13 +94,13 @@ export function createHttp2Client(proxy: Address): Client {
       stream.on('error', (error: Error) => (failure = error))
       stream.on('close', () => {
         const isRefused = status === 0 && stream.rstCode === constants.NGHTTP2_REFUSED_STREAM
-        if (isRefused && mayRetry) resolve(sendWith(exchange, false))
+        if (isRefused && mayRetry) resolve(sendWith(exchange, tab, false))
         else reject(failure)
       })
       stream.end(body)
     })
   return {
-    send: exchange => sendWith(exchange, true),
+    send: exchange => sendWith(exchange, chooseTab(), true),
     close: () => tabs.forEach(({ session }) => session.destroy()),
   }
 }

@@ -287,12 +287,20 @@ async function replaceAgent(
   })
 }
 
+/** HAProxy ignores the signal while it is still finishing the previous act's reload. */
+const SIGNAL_AGAIN_MS = 5_000
+
 async function reloadHaproxy(world: ScenarioState, signal: AbortSignal): Promise<void> {
   const before = listWorkerPids(world.haproxy)
-  signalProcess(world.haproxy, 'SIGUSR2')
-  await waitUntil(world, signal, () =>
-    Promise.resolve(listWorkerPids(world.haproxy).some(pid => !before.includes(pid))),
-  )
+  let nextSignalMs = 0
+  await waitUntil(world, signal, () => {
+    const hasReloaded = listWorkerPids(world.haproxy).some(pid => !before.includes(pid))
+    if (!hasReloaded && world.clock.nowMs() >= nextSignalMs) {
+      signalProcess(world.haproxy, 'SIGUSR2')
+      nextSignalMs = world.clock.nowMs() + SIGNAL_AGAIN_MS
+    }
+    return Promise.resolve(hasReloaded)
+  })
 }
 
 async function fetchTemplateGeneration({ sandbox }: ScenarioState): Promise<unknown> {

@@ -26,8 +26,8 @@ const SERVERS = 4
 const CLIENTS = { count: 50, roundTripMs: 50 }
 const LEAD_MS = 1000
 /**
- * How long to wait for old HAProxy workers to exit. An old worker keeps running until its last
- * WebSocket connection closes.
+ * How long to wait for old HAProxy workers to exit. The clients have stopped by then, because an
+ * old worker keeps running as long as it has a connection, even an idle one.
  */
 const WORKERS_MS_MAX = 20_000
 const INTERRUPTED = 130
@@ -88,9 +88,10 @@ export async function runScenario(options: ScenarioOptions, signal: AbortSignal)
     signal,
   )
   load.beginAct('after')
-  const flaws = signal.aborted ? [] : await runFinalChecks(world, signal)
+  await sleep(clock, LEAD_MS, signal).catch(() => {})
   await load.stop()
   progress[Symbol.dispose]()
+  const flaws = signal.aborted ? [] : await runFinalChecks(world, signal)
   return await reportScenarioResults(world, options, { acts, flaws, seed }, signal)
 }
 

@@ -41,7 +41,8 @@ export class Http2Clients {
     const sequence = this.#recorder.start('http2')
     if (this.#inFlight.size >= this.#settings.inFlightMax)
       return this.#recorder.finish(sequence, UNSENT)
-    this.#sendRequest(sequence, this.#sent++ % 2 === 0 ? UPLOAD : undefined, true)
+    const body = this.#sent++ % 2 === 0 ? UPLOAD : undefined
+    this.#sendRequest(sequence, chooseTab(this.#clock.nowMs()), body, true)
   }
 
   setTargetUrl(url: string): void {
@@ -63,8 +64,7 @@ export class Http2Clients {
     for (const session of this.#sessions) session.destroy(new Error('stopped'))
   }
 
-  #getSession(): ClientHttp2Session {
-    const tab = chooseTab(this.#clock.nowMs())
+  #getSession(tab: number): ClientHttp2Session {
     const open = this.#tabs.get(tab)
     if (open !== undefined && !open.closed && !open.destroyed) return open
     const session = connect(this.#url.origin, buildTlsOptions(this.#settings))
@@ -75,9 +75,10 @@ export class Http2Clients {
     return session
   }
 
-  #sendRequest(sequence: number, body: Buffer | undefined, mayRetry: boolean): void {
+  /** A retry stays in its tab, because another tab's connection may be closing for the same reason. */
+  #sendRequest(sequence: number, tab: number, body: Buffer | undefined, mayRetry: boolean): void {
     const id = this.#recorder.idOf(sequence)
-    const session = this.#getSession()
+    const session = this.#getSession(tab)
     const wasOpen = !session.connecting
     const stream = session.request({
       ':method': 'POST',
@@ -108,11 +109,11 @@ export class Http2Clients {
       const isRefused = stream.rstCode === constants.NGHTTP2_REFUSED_STREAM
       const isRetried =
         mayRetry && !this.#isAborted && !hasResponse && (isRefused || (wasOpen && session.destroyed))
-      if (isRetried) this.#sendRequest(sequence, body, false)
+      if (isRetried) this.#sendRequest(sequence, tab, body, false)
       else {
         const broken = {
           kind: 'bad',
-          error: failure?.code ?? failure?.message ?? 'closed without a response',
+          error: describeFailure(failure),
           mayHaveRun: !isRefused && stream.id !== undefined,
           isUnsent: failure !== undefined && isLocalResourceError(failure),
         } as const
@@ -128,4 +129,10 @@ export class Http2Clients {
     this.#inFlight.add(stream)
     stream.end(body)
   }
+}
+
+/** Node gives every reset stream the same code, and only its message has the reason. */
+function describeFailure(failure: (Error & { code?: string }) | undefined): string {
+  if (failure === undefined) return 'closed without a response'
+  return failure.code === 'ERR_HTTP2_STREAM_ERROR' ? failure.message : (failure.code ?? failure.message)
 }
