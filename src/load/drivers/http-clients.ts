@@ -32,7 +32,7 @@ export class HttpClients {
   readonly #clock: Clock
   readonly #recorder: RequestRecorder
   readonly #keepAliveAgent: http.Agent
-  /** The connections for uploads, which stay open until the site closes them. */
+  /** The connections for uploads. One that its tab doesn't use in its next turn is closed. */
   readonly #tabs: readonly http.Agent[]
   readonly #inFlight = new Set<http.ClientRequest>()
   #posts = 0
@@ -46,7 +46,8 @@ export class HttpClients {
     this.#recorder = deps.recorder
     const { Agent } = this.#isTls ? https : http
     this.#keepAliveAgent = new Agent({ keepAlive: true, scheduling: 'lifo', timeout: IDLE_MS_MAX })
-    this.#tabs = Array.from({ length: TABS.count }, () => new Agent({ keepAlive: true }))
+    const timeout = (TABS.count + 1) * TABS.busyMs
+    this.#tabs = Array.from({ length: TABS.count }, () => new Agent({ keepAlive: true, timeout }))
   }
 
   send(kind: Exclude<RequestKind, 'http2' | 'websocket'>): void {
