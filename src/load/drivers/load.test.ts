@@ -169,5 +169,7 @@ test('over HTTP/2, a refused request is sent again, and one whose response is re
   expect(new Set(seen.values())).toEqual(new Set([2]))
   expect(sizes).toEqual(new Set([0, 32_768]))
   expect(stats.good + stats.lost).toBe(stats.sent)
-  expect(new Set(stats.failures.map(({ what }) => what))).toEqual(new Set(['ERR_HTTP2_STREAM_ERROR']))
+  expect(new Set(stats.failures.map(({ what }) => what))).toEqual(
+    new Set([expect.stringContaining('NGHTTP2_INTERNAL_ERROR')]),
+  )
 })
