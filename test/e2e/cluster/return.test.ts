@@ -3,9 +3,10 @@
  * that left, so the load balancer and the cluster must find each other in another way.
  */
 import { connect } from 'node:net'
+import { text } from 'node:stream/consumers'
 import { expect, test } from 'vitest'
-import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady } from '../../harness/tier.ts'
-import { eventually } from '../../harness/wait.ts'
+import { loadOn, LONG_TIMEOUT_CHECK, poolOf, Tier, untilReady, verdictOn } from '../../harness/tier.ts'
+import { eventually, until } from '../../harness/wait.ts'
 
 const NAMES = ['web-2', 'web-3', 'web-4']
 
@@ -26,10 +27,7 @@ test('a load balancer that left and restarts without a join list regains its who
       ({ members }) => members.left === 1 && members.alive === 3,
     )
   const next = tier.balancer({}, site)
-  await eventually(
-    () => listens(tier.ip(1), 8080),
-    yes => yes,
-  )
+  await until(() => isHaproxyListening(tier.ip(1), 8080))
   await using load = loadOn(tier, { timeoutMs: 60_000 }) // HAProxy holds these requests until it has servers.
   await eventually(
     () => next.status(),
@@ -37,17 +35,16 @@ test('a load balancer that left and restarts without a join list regains its who
   )
   await untilReady(next, NAMES)
   for (const name of NAMES) await load.waitForResponseFrom(name)
-  expect(await load.stop()).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
+  expect(await verdictOn(tier, load)).toMatchObject({ lost: 0, doubled: 0, unknown: 0 })
   for (const { why } of await poolOf(next)) expect(why?.code).toBe('announced')
 })
 
-function listens(host: string, port: number): Promise<boolean> {
-  return new Promise(resolve => {
-    const socket = connect({ host, port })
-    socket.once('error', () => resolve(false))
-    socket.once('connect', () => {
-      socket.destroy()
-      resolve(true)
-    })
-  })
+/**
+ * Sends a malformed request, which HAProxy answers without a server. An accepted connection wouldn't be
+ * enough, because the agent briefly listens on the port itself before it starts HAProxy.
+ */
+async function isHaproxyListening(host: string, port: number): Promise<boolean> {
+  const socket = connect({ host, port })
+  socket.write('?\r\n\r\n')
+  return (await text(socket)).startsWith('HTTP/1.1 400')
 }
