@@ -490,12 +490,14 @@ export async function startBalancing(
       balancer,
       accessLog: new AccessLogReader(supervisor, balancer),
       notableClients: () => haproxy.readNotableClients(paths, clock, balancer?.restrictingFileLimit()),
-      serverCounters: before => haproxy.readServerCounters(paths, clock, endpointsOf, before),
+      serverCounters: (before, backends) =>
+        haproxy.readServerCounters(paths, clock, endpointsOf, before, backends),
       longSessions,
     }),
   })
   scope.defer(
     balancing.metrics.onSample(({ serverSpanMs: spanMs, servers, pools }) => {
+      balancing.balancer.watchServerCounts(pools)
       if (spanMs > 0) balancing.balancer.addTrafficSample({ spanMs, servers, pools })
     }),
   )

@@ -96,6 +96,7 @@ export class Balancer implements AsyncDisposable {
   readonly #stopProcessReports: (() => void) | undefined
   #startProblem: HaproxyProblem | undefined
   #unusedWarning: string | undefined
+  #lastServerCounts: ReadonlyMap<string, { readonly ready: number }> = new Map()
 
   constructor(parts: BalancerParts) {
     this.#parts = parts
@@ -126,6 +127,16 @@ export class Balancer implements AsyncDisposable {
    */
   addTrafficSample(sample: ConnectionSample): void {
     if (this.#parts.reconciler.addSample(sample)) this.wake()
+  }
+
+  /**
+   * Requests a pass if a pool's number of servers in rotation has changed, for example because a health
+   * check failed. Call this with every sample, because a large load balancer runs few passes by itself.
+   */
+  watchServerCounts(pools: ReadonlyMap<string, { readonly ready: number }>): void {
+    const before = this.#lastServerCounts
+    this.#lastServerCounts = pools
+    if (pools.entries().some(([pool, { ready }]) => ready !== before.get(pool)?.ready)) this.wake()
   }
 
   hasOutliers(): boolean {

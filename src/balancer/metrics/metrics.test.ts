@@ -10,6 +10,7 @@ import type { Sample } from './sample.ts'
 const ADDRESS = '10.0.0.7:3000'
 const BACKEND: BackendTotals = {
   backend: 'web.unsafe',
+  id: 1,
   requests: 0,
   errors: 0,
   clientErrors: 0,

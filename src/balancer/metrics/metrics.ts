@@ -66,6 +66,7 @@ export class Metrics {
   readonly #serverSampler: ServerSampler
   readonly #lastHour = new LastHour()
   #pools = new Map<string, Series>()
+  #lastPoolSamples: Sample['pools'] = new Map()
   /**
    * The series of each server, keyed by `pool address`. `seenAtMs` is the time of the last sample that
    * included the server.
@@ -191,16 +192,15 @@ export class Metrics {
     const { clock, notableClients } = this.#deps
     const areClientsDue = this.#sampleCount % CLIENTS_INTERVAL_S === 1
     const clients = areClientsDue ? await notableClients() : undefined
-    const poolReadings = await this.#poolSampler.read()
+    const { busyBackends, ...poolReadings } = await this.#poolSampler.read()
     const atMs = clock.nowMs()
     const wallMs = Math.round(clock.wallMs())
     const spanMs = Math.round(atMs - (this.#lastAtMs ?? atMs))
     this.#lastAtMs = atMs
     this.#sampleCount++
-    const hasTraffic = [...poolReadings.pools.values()].some(pool => pool.requests + pool.open > 0)
     const serverReadings = await this.#serverSampler.read(
       atMs,
-      hasTraffic,
+      busyBackends,
       poolReadings.timed && poolReadings.earlyEnds,
     )
     this.#backups = serverReadings.backups
@@ -220,11 +220,14 @@ export class Metrics {
     for (const [name, pool] of [...pools, [NO_POOL, noPool] as const]) {
       const series = before.get(name) ?? new Series()
       this.#pools.set(name, series)
+      const poolResponses = responses.get(name)
+      if (pool === this.#lastPoolSamples.get(name) && poolResponses === undefined) continue
       series.metrics = computePoolMetrics(pool, spanMs)
       series.addCounts(atMs, pool)
-      series.addResponses(atMs, responses.get(name) ?? [])
+      series.addResponses(atMs, poolResponses ?? [])
       series.addFailures(pool.failures)
     }
+    this.#lastPoolSamples = pools
     const rates = [...this.#pools.values()].map(({ metrics }) => metrics)
     this.all.metrics = sumMetrics(rates, 1_000, sumOf(rates, 'waiting'))
     this.all.addResponses(atMs, timed)

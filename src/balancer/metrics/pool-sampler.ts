@@ -40,6 +40,9 @@ export class PoolSampler {
   readonly #poolOf: PoolLookup
   /** The totals of each backend at the last sample. */
   #last: ReadonlyMap<string, BackendTotals> | undefined
+  #lastPools: ReadonlyMap<string, PoolSample> = new Map()
+  /** The pools whose last sample had to be computed, because something happened in them. */
+  #activePools: ReadonlySet<string | undefined> = new Set()
   #waiting: ReturnType<Balancer['countWaitingRequests']> = new Map()
   #refused = 0
   #hasLog = false
@@ -60,7 +63,10 @@ export class PoolSampler {
    * @throws RuntimeSocketError
    */
   async read(): Promise<
-    Pick<Sample, 'pools' | 'noPool' | 'refused' | 'earlyEnds' | 'timed' | 'isSampled'>
+    Pick<Sample, 'pools' | 'noPool' | 'refused' | 'earlyEnds' | 'timed' | 'isSampled'> & {
+      /** The IDs of the backends whose pools had requests. */
+      readonly busyBackends: readonly number[]
+    }
   > {
     const backends = await this.#readCounters()
     const changes = this.#computeCounterChanges(backends)
@@ -75,11 +81,29 @@ export class PoolSampler {
     const earlyEnds = Map.groupBy(logged?.earlyEnds ?? [], ({ pool }) => this.#poolOf(pool))
     const failuresOf = logged && createFailureLookup(logged, this.#poolOf)
     const failuresByClient = countFailuresPerClient(logged, this.#poolOf)
+    const reported = [...(logged?.earlyEnds ?? []), ...(logged?.errors.requests ?? [])]
+    const active = new Set([
+      ...changes.map(({ backend }) => this.#poolOf(backend)),
+      ...reported.map(({ pool }) => this.#poolOf(pool)),
+      ...[...this.#carried.keys()].map(key => key.slice(0, key.lastIndexOf(' '))),
+      ...waiting.keys(),
+    ])
+    const changeOf = new Map(changes.map(change => [change.backend, change]))
     const pools = new Map<string, PoolSample>()
-    for (const [pool, rows] of Map.groupBy(
-      changes,
+    const busyBackends: number[] = []
+    for (const [pool, totals] of Map.groupBy(
+      backends,
       ({ backend }) => this.#poolOf(backend) ?? backend,
     )) {
+      const isStillIdle = !active.has(pool) && !this.#activePools.has(pool)
+      const idleSample = isStillIdle ? this.#lastPools.get(pool) : undefined
+      if (idleSample !== undefined) {
+        pools.set(pool, idleSample)
+        continue
+      }
+      const rows = totals.map(row => changeOf.get(row.backend) ?? computeCounterChange(row, row))
+      if (rows.some(({ requests, open }) => requests + open > 0))
+        busyBackends.push(...rows.map(({ id }) => id))
       const { now = 0, ever = 0 } = waiting.get(pool) ?? {}
       pools.set(pool, {
         waiting: now,
@@ -92,11 +116,14 @@ export class PoolSampler {
           : estimateOutcomesWithoutLog(rows)),
       })
     }
+    this.#lastPools = pools
+    this.#activePools = active
     // For a request that reached no backend, the log shows the frontend's name in place of the pool.
     const isUnrouted = ({ pool, ending }: AccessRecord) =>
       ending === 'SC' && (pool === NO_SITE_POOL || (this.#poolOf(pool) === pool && !pools.has(pool)))
     return {
       pools,
+      busyBackends,
       noPool: buildUnroutedSample(
         logged?.earlyEnds.filter(isUnrouted) ?? [],
         refused,
@@ -159,10 +186,11 @@ export class PoolSampler {
     return confirmed
   }
 
+  /** Backends that have stayed idle are omitted. */
   #computeCounterChanges(backends: readonly BackendTotals[]): Change[] {
-    return backends.map(row =>
-      computeCounterChange(this.#last ? this.#last.get(row.backend) : row, row),
-    )
+    return backends
+      .filter(row => row !== this.#last?.get(row.backend))
+      .map(row => computeCounterChange(this.#last ? this.#last.get(row.backend) : row, row))
   }
 
   /**
@@ -176,7 +204,9 @@ export class PoolSampler {
       const all = await this.#deps.balancer.readCounters()
       const backends = all.filter(({ backend }) => this.#poolOf(backend) !== undefined)
       if (tries < 3 && backends.some(row => row.unanswered > before(row))) continue
-      return backends.map(row => ({ ...row, unanswered: Math.max(row.unanswered, before(row)) }))
+      return backends.map(row =>
+        row.unanswered < before(row) ? { ...row, unanswered: before(row) } : row,
+      )
     }
   }
 }

@@ -11,6 +11,7 @@ import {
   socketPaths,
 } from '../haproxy/index.ts'
 import { Metrics } from './metrics.ts'
+import { PoolSampler } from './pool-sampler.ts'
 import type { Sample } from './sample.ts'
 import { ServerSampler } from './server-sampler.ts'
 
@@ -34,7 +35,7 @@ test('a sample sums both backends of a server, and distinguishes a stream from a
     balancer,
     accessLog: { read: () => undefined },
     notableClients: () => readNotableClients(paths, systemClock),
-    serverCounters: before => readServerCounters(paths, systemClock, () => undefined, before),
+    serverCounters: (...rest) => readServerCounters(paths, systemClock, () => undefined, ...rest),
     longSessions: () => readLongSessions(paths, systemClock),
   })
   const scope = new Scope()
@@ -70,14 +71,54 @@ test.for(['GET', 'POST'])('a %s that times out counts once against its server', 
   const paths = socketPaths(site.config)
   const sampler = new ServerSampler({
     balancer: site.balancer,
-    serverCounters: before => readServerCounters(paths, systemClock, () => undefined, before),
+    serverCounters: (...rest) => readServerCounters(paths, systemClock, () => undefined, ...rest),
     longSessions: () => readLongSessions(paths, systemClock),
   })
-  await sampler.read(0, true, [])
+  const backends = (await site.balancer.readCounters()).map(({ id }) => id)
+  await sampler.read(0, backends, [])
 
   expect(await curl(...STATUS, '--request', method, '--data', 'x', site.http)).toContain('504')
   await until(() => site.requests().length === 1)
 
-  const sample = await sampler.read(1_000, true, site.requests())
+  const sample = await sampler.read(1_000, backends, site.requests())
   expect(sample.servers).toMatchObject([{ requests: 1, broken: 1 }])
+})
+
+test('while one pool has traffic, the servers of idle pools are not read, and their samples are reused', async () => {
+  const servers = await serversWith(1, (_, response) => void response.end())
+  const site = await siteWith(servers, { pools: { web: {}, idle: {} } })
+  const pools = new PoolSampler({
+    clock: systemClock,
+    balancer: site.balancer,
+    accessLog: { read: () => undefined },
+  })
+  const readBackends = new Set<string>()
+  const sampler = new ServerSampler({
+    balancer: site.balancer,
+    serverCounters: async (...rest) => {
+      const read = await readServerCounters(
+        socketPaths(site.config),
+        systemClock,
+        () => undefined,
+        ...rest,
+      )
+      for (const { backend } of read.servers) readBackends.add(backend)
+      return read
+    },
+    longSessions: async () => new Map(),
+  })
+  await sampler.read(0, (await pools.read()).busyBackends)
+  const before = await pools.read()
+  readBackends.clear()
+
+  await curl(site.http)
+  const after = await pools.read()
+  const sample = await sampler.read(1_000, after.busyBackends)
+
+  expect(after.pools.get('web')).toMatchObject({ requests: 1 })
+  expect(sample.servers).toMatchObject([{ pool: 'web', requests: 1 }])
+  expect([...readBackends]).toEqual(['web', 'web.unsafe'])
+  expect(after.pools.get('idle')).toMatchObject({ requests: 0 })
+  expect(after.pools.get('idle')).toBe(before.pools.get('idle'))
+  expect((await pools.read()).pools.get('web')).toMatchObject({ requests: 0, ready: 1 })
 })

@@ -15,7 +15,7 @@ export interface Sample {
    * in between.
    */
   readonly spanMs: number
-  /** The sample of each pool, by name. Idle pools are included. */
+  /** The sample of each pool, by name. A pool that stays idle keeps the same object. */
   readonly pools: ReadonlyMap<string, PoolSample>
   /**
    * The traffic that belongs to no pool: the `refused` connections, and the requests that matched no

@@ -12,8 +12,14 @@ interface WorkerCounters {
 /** The functions that query HAProxy. Each can throw a `RuntimeSocketError`. */
 export interface ServerSamplerDeps {
   readonly balancer: Pick<Balancer, 'resolveBackendPool'>
-  /** Returns the server counters. It may omit free slots that haven't changed since `before`. */
-  readonly serverCounters: (before: WorkerCounters | undefined) => Promise<{
+  /**
+   * Returns the server counters of the backends with these IDs, or else of all backends. It may omit free
+   * slots that haven't changed since `before`.
+   */
+  readonly serverCounters: (
+    before: WorkerCounters | undefined,
+    backends?: readonly number[],
+  ) => Promise<{
     readonly pid: number | undefined
     readonly servers: readonly ServerCounters[]
   }>
@@ -42,11 +48,13 @@ const COUNTERS = [
  * reading them delays changes to HAProxy.
  */
 const SERVERS_PER_SECOND = 200
-/** The minimum interval between two reads of the servers' statistics while no pool has traffic. */
+/** With more busy backends than this, one query for all backends is faster. */
+const BUSY_BACKENDS_MAX = 100
+/** The minimum interval between two reads of the statistics of idle pools. */
 const IDLE_SECONDS = 5
 /**
- * While there is no traffic, the servers' statistics are read at an average rate of at most this many
- * HAProxy slots per second. For example, 50 applications have about 1,700 slots, so their statistics
+ * The statistics of idle pools are read at an average rate of at most this many HAProxy slots per
+ * second. For example, 50 applications have about 1,700 slots, so their statistics
  * are read at most every 34 s.
  */
 const IDLE_SLOTS_PER_SECOND = 50
@@ -66,11 +74,13 @@ export class ServerSampler {
   readonly #deps: ServerSamplerDeps
   #last: WorkerCounters | undefined
   #readAtMs = Number.NEGATIVE_INFINITY
+  #readAllAtMs = Number.NEGATIVE_INFINITY
   #serverCount = 0
   #backups: readonly BackupServer[] = []
   /** The time up to which earlier samples have reported the servers' traffic. */
   #reportedUntilMs: number | undefined
-  #hasUnreportedTraffic = false
+  /** The IDs of the backends that may have had traffic since then. */
+  #unreportedBackends = new Set<number>()
   /**
    * Counts the responses that were cut off since the last read, plus the timeouts that appear only in
    * the access log. Keyed by `pool address`. Undefined if there is no access log.
@@ -91,13 +101,13 @@ export class ServerSampler {
   /**
    * Returns the servers' traffic. Call this once a second. Not every call queries HAProxy, and the
    * first call counts no traffic.
-   * @param hasTraffic True if any pool had requests since the last call.
+   * @param busyBackends The IDs of the backends whose pools had requests since the last call.
    * @param earlyEnds The logged requests that ended before their response was complete, or undefined if
    *   there is no access log.
    */
   async read(
     nowMs: number,
-    hasTraffic: boolean,
+    busyBackends: readonly number[],
     earlyEnds?: readonly AccessRecord[],
   ): Promise<ServerReadings> {
     this.#brokenInLog = earlyEnds && (this.#brokenInLog ?? new Map())
@@ -108,25 +118,36 @@ export class ServerSampler {
       const key = `${this.#deps.balancer.resolveBackendPool(pool)} ${address}`
       this.#brokenInLog?.set(key, (this.#brokenInLog.get(key) ?? 0) + 1)
     }
-    this.#hasUnreportedTraffic ||= hasTraffic || Boolean(this.#brokenInLog?.size)
-    const secondsMin = Math.max(
-      this.#serverCount / SERVERS_PER_SECOND,
-      this.#hasUnreportedTraffic
-        ? 0
-        : Math.max(IDLE_SECONDS, (this.#last?.rows.size ?? 0) / IDLE_SLOTS_PER_SECOND),
-    )
-    const isDue = Math.round((nowMs - this.#readAtMs) / 1_000) >= secondsMin
-    const readings = isDue ? await this.#queryHaproxy(nowMs).catch(ignoreHaproxyError) : undefined
+    for (const id of busyBackends) this.#unreportedBackends.add(id)
+    const hasBroken = Boolean(this.#brokenInLog?.size)
+    const hasTraffic = this.#unreportedBackends.size > 0 || hasBroken
+    const hasPassed = (seconds: number, sinceMs: number) =>
+      Math.round((nowMs - sinceMs) / 1_000) >= seconds
+    const idleSeconds = Math.max(IDLE_SECONDS, (this.#last?.rows.size ?? 0) / IDLE_SLOTS_PER_SECOND)
+    const areAllDue = hasPassed(idleSeconds, this.#readAllAtMs)
+    const isDue =
+      (hasTraffic || areAllDue) && hasPassed(this.#serverCount / SERVERS_PER_SECOND, this.#readAtMs)
+    const readsAll = areAllDue || hasBroken || this.#unreportedBackends.size > BUSY_BACKENDS_MAX
+    const backends = readsAll ? undefined : [...this.#unreportedBackends]
+    const readings = isDue
+      ? await this.#queryHaproxy(nowMs, backends).catch(ignoreHaproxyError)
+      : undefined
     const unread = { servers: [], isReloaded: false, backups: this.#backups }
-    if (readings === undefined && this.#hasUnreportedTraffic) return { ...unread, serverSpanMs: 0 }
+    if (readings === undefined && hasTraffic) return { ...unread, serverSpanMs: 0 }
     const serverSpanMs = Math.round(nowMs - (this.#reportedUntilMs ?? nowMs))
     this.#reportedUntilMs = nowMs
-    this.#hasUnreportedTraffic = readings?.servers.some(({ open }) => open > 0) ?? false
+    // Requests that are still open end during a later sample, in which the pool may look idle.
+    this.#unreportedBackends = new Set(
+      readings?.servers.some(({ open }) => open > 0) ? busyBackends : [],
+    )
     return { ...(readings ?? unread), serverSpanMs }
   }
 
-  async #queryHaproxy(nowMs: number): Promise<Omit<ServerReadings, 'serverSpanMs'>> {
-    const { pid, servers: all } = await this.#deps.serverCounters(this.#last)
+  async #queryHaproxy(
+    nowMs: number,
+    backends: readonly number[] | undefined,
+  ): Promise<Omit<ServerReadings, 'serverSpanMs'>> {
+    const { pid, servers: all } = await this.#deps.serverCounters(this.#last, backends)
     const before = this.#last ?? { pid, rows: new Map(all.map(row => [toRowKey(row), row])) }
     const isReloaded = before.pid !== pid
     const rows = isReloaded ? new Map<string, ServerCounters>() : before.rows
@@ -144,9 +165,12 @@ export class ServerSampler {
     await this.#listSessions(changes, nowMs, isReloaded)
     const used = changes.filter(change => !isUnusedSlot(change))
     const groups = Map.groupBy(used, ({ pool, address }) => `${pool} ${address}`)
-    const backups = listBackupServers(changes)
+    const readPools = new Set(changes.map(({ pool }) => pool))
+    const unreadBackups = backends ? this.#backups.filter(({ pool }) => !readPools.has(pool)) : []
+    const backups = [...listBackupServers(changes), ...unreadBackups]
     this.#backups = backups.map(backup => ({ ...backup, requests: 0 }))
     this.#readAtMs = nowMs
+    if (backends === undefined) this.#readAllAtMs = nowMs
     this.#serverCount = groups.size
     const servers = [...groups.values()].map(group => this.#buildSample(group))
     this.#brokenInLog?.clear()

@@ -91,7 +91,9 @@ export class OutlierDetection {
   readonly #failures = new Map<string, Failures>()
   readonly #slowServers = new SlowServers()
   /** The `Outliers` of each pool, keyed by pool name. */
-  #outliers = new Map<string, Outliers>()
+  readonly #outliers = new Map<string, Outliers>()
+  /** The pools that the next sample has to cover even if they have no traffic. */
+  readonly unsettledPools = new Set<string>()
   /**
    * For each silent pool, the time since which none of its servers has responded to a request or a
    * probe.
@@ -148,12 +150,15 @@ export class OutlierDetection {
    *   missing.
    * @param checking The keys of the servers that haven't yet responded to a health check that HAProxy
    *   is running.
+   * @param pools The pools that `servers` covers, which must include `unsettledPools`. Defaults to all
+   *   pools.
    */
   evaluateServers(
     servers: readonly Readonly<Server>[],
     { traffic, checking }: { traffic: ReadonlyMap<string, Traffic>; checking: ReadonlySet<string> },
     settingsOf: (pool: string) => DetectionSettings | undefined,
     nowMs: number,
+    pools?: ReadonlySet<string>,
   ): void {
     this.#traffic = traffic
     const trafficOf = (key: string) => traffic.get(key) ?? NO_TRAFFIC
@@ -162,9 +167,12 @@ export class OutlierDetection {
       const { meanMs: responseMs, recentMs, requests } = trafficOf(key)
       return { key, pool, responseMs, recentMs, requests }
     })
-    this.#slowServers.addSamples(speeds, nowMs)
-    const before = this.#outliers
-    this.#outliers = new Map()
+    this.#slowServers.addSamples(speeds, nowMs, pools)
+    const before = new Map(
+      [...(pools ?? this.#outliers.keys())].map(pool => [pool, this.outliersOf(pool)]),
+    )
+    for (const pool of before.keys()) this.#outliers.delete(pool)
+    this.unsettledPools.clear()
     const silentBefore = this.#silentSinceMs
     this.#silentSinceMs = new Map()
     this.#silentPools = []
@@ -186,6 +194,7 @@ export class OutlierDetection {
       // responded to its probe by now.
       const late = new Set(outliers.listServersToProbe())
       outliers.addSamples(sampled, settings, nowMs)
+      if (!outliers.isAtRest()) this.unsettledPools.add(pool)
       if (sampled.every(({ key, traffic }) => late.has(key) && traffic.responses === 0))
         this.#recordSilence(pool, sampled, silentBefore.get(pool) ?? nowMs, nowMs)
     }
@@ -218,7 +227,7 @@ export class OutlierDetection {
 
   /** Returns the keys of the servers that outlier detection needs to have probed. */
   listServersToProbe(): string[] {
-    return [...this.#outliers.values()].flatMap(outliers => outliers.listServersToProbe())
+    return [...this.unsettledPools].flatMap(pool => this.outliersOf(pool)?.listServersToProbe() ?? [])
   }
 
   /**

@@ -226,6 +226,16 @@ export class Outliers {
     return nowMs - history.lastGoodMs < ANSWERING_MS
   }
 
+  /** Returns true if samples without traffic can't change anything, so that they may be skipped. */
+  isAtRest(): boolean {
+    return this.#histories
+      .values()
+      .every(
+        ({ probing, ejection, verdict, silence, errors }) =>
+          (probing ?? ejection ?? verdict ?? silence) === undefined && (errors?.bad ?? 0) < ERRORS_MIN,
+      )
+  }
+
   verdictOf(key: string): Outlier | undefined {
     return this.#histories.get(key)?.verdict
   }

@@ -33,6 +33,7 @@ const GOOD_RATIO = 1.5 // A result between the two ratios is neither slow nor go
 const ROUNDING_MS = 1 // HAProxy reports response times in whole milliseconds.
 
 interface SpeedHistory {
+  readonly pool: string
   /** Requests since the server was last compared. */
   requests: number
   /** The highest `recentMs` since the last comparison. */
@@ -53,12 +54,15 @@ export class SlowServers {
   /**
    * Records a sample for every server in rotation, and compares the servers of each pool if a
    * comparison is due.
+   * @param pools The pools that `samples` covers. Defaults to all pools.
    */
-  addSamples(samples: readonly SpeedSample[], nowMs: number): void {
+  addSamples(samples: readonly SpeedSample[], nowMs: number, pools?: ReadonlySet<string>): void {
     const present = new Set(samples.map(({ key }) => key))
-    for (const key of this.#histories.keys()) if (!present.has(key)) this.#histories.delete(key)
-    for (const { key, requests, recentMs } of samples) {
+    for (const [key, { pool }] of this.#histories)
+      if (!present.has(key) && pools?.has(pool) !== false) this.#histories.delete(key)
+    for (const { key, pool, requests, recentMs } of samples) {
       const history: SpeedHistory = this.#histories.get(key) ?? {
+        pool,
         requests: 0,
         slowInARow: 0,
         goodInARow: 0,

@@ -96,6 +96,8 @@ export class Decisions {
   #layout: ServerLayout
   /** True if something happened that may change the last decision. */
   #isStale = true
+  /** True if servers may have entered or left rotation since the last traffic sample. */
+  #hasDecidedSinceSample = true
   #isStopped = false
   /** True if HAProxy has servers in rotation, but it is unknown which of them belong to members. */
   #areMembersUnknown = false
@@ -168,7 +170,8 @@ export class Decisions {
   }
 
   /**
-   * Passes a traffic sample to outlier detection.
+   * Passes a traffic sample to outlier detection. Pools in which nothing is happening are skipped.
+   * @param observed HAProxy's servers, if they have been read since the last sample.
    * @returns True if the detected outliers changed, so that a new decision is needed.
    */
   addSample({ servers }: ConnectionSample, observed: Observation['servers'] | undefined): boolean {
@@ -176,20 +179,28 @@ export class Decisions {
     for (const { pool, retries } of servers)
       this.retries.set(pool, (this.retries.get(pool) ?? 0) + retries)
     const traffic = new Map(servers.map(server => [serverKey(server.pool, server.address), server]))
+    const busy = servers.filter(
+      ({ requests, responses, open, broken }) => requests + responses + open + broken > 0,
+    )
+    const active = new Set([...busy, ...this.detections].map(({ pool }) => pool))
     const checking = new Set<string>()
-    for (const [key, server] of observed ?? [])
-      if (server.isChecking === true) checking.add(serverKey(poolOf(key), formatAddress(server)))
+    observed?.forEach((server, key) => {
+      if (server.isChecking !== true) return
+      checking.add(serverKey(poolOf(key), formatAddress(server)))
+      active.add(poolOf(key))
+    })
+    const pools = this.#hasDecidedSinceSample
+      ? undefined
+      : active.union(table.outlierDetection.unsettledPools)
+    this.#hasDecidedSinceSample = false
+    const evaluated = table.all(pools)
     const settingsOf = (pool: string) =>
       toOutlierDetectionSettings(this.#layout.config.pools[pool], this.deployingPools.has(pool))
-    table.outlierDetection.evaluateServers(
-      table.all(),
-      { traffic, checking },
-      settingsOf,
-      this.#deps.clock.nowMs(),
-    )
+    const nowMs = this.#deps.clock.nowMs()
+    table.outlierDetection.evaluateServers(evaluated, { traffic, checking }, settingsOf, nowMs, pools)
     this.#updateLivenessProbes()
     const reports = table.outlierDetection.listDetections(
-      this.#layout.filterByConfiguredPools(table.all()),
+      this.#layout.filterByConfiguredPools(evaluated),
     )
     const hasChanged = !isDeepStrictEqual(reports, this.detections)
     this.#isStale ||= hasChanged
@@ -242,6 +253,7 @@ export class Decisions {
       drainTimeoutMs: DRAIN_TIMEOUT_MS,
     }
     const decided = this.table.decide(times, pools)
+    this.#hasDecidedSinceSample = true
     for (const { wanted, decision } of this.#layout.filterByConfiguredPools(decided.removed))
       log.info(
         { pool: wanted.pool, server: wanted.name, reason: decision.reason },

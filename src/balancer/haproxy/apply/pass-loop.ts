@@ -20,7 +20,6 @@ interface PassLoopDeps {
   readonly haproxyProcess: HaproxyProcess
 }
 
-const PASS_AT_LEAST_EVERY_MS = 1_000
 const RETRY_BACKOFF = { minMs: 20, maxMs: 500 }
 /**
  * Muster considers HAProxy to be down after this many consecutive failed passes. A normal restart (0.6
@@ -102,7 +101,7 @@ export class PassLoop {
       this.lastFailure = undefined
       this.isHaproxyDown = false
       this.#fileRepair.reset()
-      this.#wakeIn(Math.min(PASS_AT_LEAST_EVERY_MS, nextPassAtMs - clock.nowMs()))
+      this.#wakeIn(Math.min(reconciler.idlePauseMs(), nextPassAtMs - clock.nowMs()))
     } catch (failure) {
       if (this.#abort.signal.aborted) return
       if (this.#failureCount === 0)

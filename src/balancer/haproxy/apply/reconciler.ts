@@ -112,6 +112,11 @@ const FOLLOW_UP = { minMs: 50, maxMs: Infinity }
  * (docs/decisions/0079).
  */
 const FULL_PASS = { pauseMs: 900, poolsMin: 4 }
+/**
+ * The pause between two passes that find nothing to do. Each reads all of HAProxy's servers and slots, so
+ * the pause grows with their number (docs/decisions/0079).
+ */
+const IDLE_PAUSE = { minMs: 1_000, maxMs: 10_000, msPerServer: 0.75 }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once per this interval. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
@@ -152,6 +157,8 @@ export class Reconciler {
   readonly #floods: FloodWatch
   readonly #shareRenewer: ShareRenewer
   #lastObserved: Observation | undefined
+  /** The observation that the last traffic sample was combined with. */
+  #sampledObservation: Observation | undefined
   /** The servers that Muster itself may have changed since `#lastObserved`. */
   #commanded = new Set<string>()
   /**
@@ -214,7 +221,9 @@ export class Reconciler {
     this.#deps.control.markPools('lifo', this.limits.lifoPools).catch(() => undefined)
     this.#deps.control.send(commandsToKeepBusyServersUp(sample)).catch(() => undefined)
     this.#renewAffinity().catch(() => undefined)
-    const hasNewDetections = this.decisions.addSample(sample, this.#lastObserved?.servers)
+    const observed = this.#lastObserved === this.#sampledObservation ? undefined : this.#lastObserved
+    this.#sampledObservation = this.#lastObserved
+    const hasNewDetections = this.decisions.addSample(sample, observed?.servers)
     this.#unblockSilentServers(sample).catch(() => undefined)
     this.#floods.limitFloodingClients(sample, this.layout.config).catch(() => undefined)
     this.#shareRenewer
@@ -271,6 +280,13 @@ export class Reconciler {
     return this.#lastObserved?.servers.get(key)
   }
 
+  /** Returns how long to wait for the next pass if no event occurs and no decision is due. */
+  idlePauseMs(): number {
+    const { minMs, maxMs, msPerServer } = IDLE_PAUSE
+    if (!this.#isAllApplied) return minMs
+    return Math.max(minMs, Math.min(maxMs, (this.#lastObserved?.servers.size ?? 0) * msPerServer))
+  }
+
   reloadWaitMs(): number {
     const spacingMs = this.layout.config.reloadSpacingMs ?? RELOAD_SPACING_MS
     return Math.max(0, this.#lastReloadMs + spacingMs - this.#deps.clock.nowMs())
@@ -286,6 +302,10 @@ export class Reconciler {
   async run(signal: AbortSignal): Promise<number> {
     const { clock } = this.#deps
     const countBefore = this.commandCount
+    // After a long idle pause, the first change still gets a partial pass.
+    const isFirstChange = this.#isAllApplied && this.decisions.table.changedPools.size > 0
+    if (isFirstChange && Number.isFinite(this.#nextFullPassMs) && this.#nextFullPassMs <= clock.nowMs())
+      this.#postponeFullPass()
     const fullPassMs = this.#nextFullPassMs
     this.#nextFullPassMs = Number.NEGATIVE_INFINITY // so that a full pass follows if this one fails
     const partialPassResultMs =

@@ -23,10 +23,9 @@ import {
   assertSuccess,
   formatCommand,
   parseInfoNumber,
-  parseServersState,
+  createServersStateParser,
   payloadOf,
   type RuntimeCommand,
-  withoutTimeSinceLastChange,
 } from '../runtime/commands.ts'
 import { addSessionCounts, buildStatCommandsForIps } from '../runtime/statistics.ts'
 import {
@@ -101,10 +100,7 @@ export class HaproxyControl {
   #stampOnDisk: string | undefined
   /** The configuration that the worker has loaded. Undefined if it is unknown. */
   #loaded: ConfigStructure | undefined
-  /** The last `show servers state` response for all servers, and its parsed form. */
-  #lastStates:
-    | { readonly text: string; readonly servers: ReadonlyMap<string, ObservedServer> }
-    | undefined
+  readonly #parseStates = createServersStateParser()
   /**
    * Identifies the binary that the worker runs (see `readBinaryId`). Empty if that binary no longer
    * exists.
@@ -179,25 +175,16 @@ export class HaproxyControl {
       this.version = version ?? this.version
       if (workerPid !== this.workerPid) await this.#adoptWorker(workerPid)
       const shown = responses.join('\n')
-      const states =
-        backends === undefined ? this.#parseAllServerStates(shown) : parseServersState(shown)
-      const weights = await readRealWeights(session, listZeroWeightServers(states))
-      if (withStatistics.size === 0 && weights.size === 0) return { workerPid, servers: states }
-      const servers = new Map(states)
+      const servers = this.#parseStates(shown)
+      const weights = await readRealWeights(session, listZeroWeightServers(servers))
       for (const [key, weight] of weights)
-        servers.set(key, { ...(states.get(key) as ObservedServer), weight })
+        servers.set(key, { ...(servers.get(key) as ObservedServer), weight })
+      if (withStatistics.size === 0 && weights.size === 0) return { workerPid, servers }
       const statisticsCommands = buildStatCommandsForIps(withStatistics, shown)
       for (const response of await Promise.all(statisticsCommands.map(line => session.command(line))))
         addSessionCounts(servers, response)
       return { workerPid, servers }
     })
-  }
-
-  #parseAllServerStates(shown: string): ReadonlyMap<string, ObservedServer> {
-    const text = withoutTimeSinceLastChange(shown)
-    if (text !== this.#lastStates?.text)
-      this.#lastStates = { text, servers: parseServersState(shown, this.#lastStates?.servers) }
-    return this.#lastStates.servers
   }
 
   /**

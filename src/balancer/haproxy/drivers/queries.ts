@@ -10,6 +10,7 @@ import {
   type ServerCounters,
   type ServerStatistics,
   SHOW_STATISTICS,
+  buildStatCommand,
   buildStatCommandsForBackends,
   mapStatRows,
   type ClientTableEntry,
@@ -70,6 +71,7 @@ export function readServerStatistics(
  * Reads the servers' counters from the current worker.
  * @param before the result of an earlier call. If it came from the same worker, free slots whose
  *   counters haven't changed are omitted.
+ * @param backends the IDs of the backends to read. Defaults to all of them.
  * @throws RuntimeSocketError
  */
 export function readServerCounters(
@@ -77,16 +79,19 @@ export function readServerCounters(
   clock: Clock,
   endpointsOf: EndpointResolver,
   before?: { readonly pid: number | undefined; readonly rows: ReadonlyMap<string, ServerCounters> },
+  backends?: readonly number[],
 ): Promise<{ readonly pid: number | undefined; readonly servers: readonly ServerCounters[] }> {
   return withSession(sockets, { timeoutMs: QUICK_TIMEOUT_MS, clock }, async session => {
     const pid = parseInfoNumber(await session.command('show info'), 'Pid')
     const previousRows = before?.pid === pid ? before?.rows : undefined
-    const servers = parseServerCounters(await session.command(SHOW_STATISTICS), previousRows).map(
-      row => {
+    const lines = backends?.map(id => buildStatCommand(id)) ?? [SHOW_STATISTICS]
+    const responses = await Promise.all(lines.map(line => session.command(line)))
+    const servers = responses
+      .flatMap(csv => parseServerCounters(csv, previousRows))
+      .map(row => {
         const address = endpointsOf(`${row.backend}/${row.server}`)?.[0]
         return address === undefined ? row : { ...row, address }
-      },
-    )
+      })
     return { pid, servers }
   })
 }

@@ -1,7 +1,12 @@
 import { type Clock, type Log, sleep, sumOf } from '../../../base/tools/index.ts'
 import { REFUSED_TABLE } from '../config/config.ts'
 import { parseInfoNumber } from '../runtime/commands.ts'
-import { type BackendCounters, parseBackendCounters, SHOW_BACKENDS } from '../runtime/statistics.ts'
+import {
+  type BackendCounters,
+  createBackendParser,
+  parseBackendCounters,
+  SHOW_BACKENDS,
+} from '../runtime/statistics.ts'
 import {
   askMaster,
   openRuntimeSession,
@@ -34,6 +39,12 @@ export interface BackendTotals extends BackendCounters {
   readonly openInOldWorkers: number
 }
 
+interface WorkerCounters {
+  readonly parse: ReturnType<typeof createBackendParser>
+  readonly backends: Map<string, BackendCounters>
+  refused: number
+}
+
 const TIMEOUT_MS = 1_000
 /**
  * How long to wait before reading a replaced worker's counters one last time. During this time, busy
@@ -60,12 +71,12 @@ export class RunningTotals {
   refused = 0
   readonly #sockets: Sockets
   readonly #options: { readonly clock: Clock; readonly timeoutMs: number }
-  /** The last counters that were read from each worker, keyed by PID and then by backend. */
-  readonly #workers = new Map<
-    number | undefined,
-    { backends: Map<string, BackendCounters>; refused: number }
-  >()
-  #totals = new Map<string, Sums>()
+  /** The last counters that were read from each worker, keyed by PID. */
+  readonly #workers = new Map<number | undefined, WorkerCounters>()
+  /** The sums of each backend. An entry is replaced whenever the backend's counters change. */
+  readonly #totals = new Map<string, Sums>()
+  /** What `read` last returned for an entry of `#totals`. */
+  readonly #results = new WeakMap<Sums, { counters: BackendCounters; totals: BackendTotals }>()
   /**
    * The socket sessions that are held open with the workers that a reload is replacing. An open session
    * keeps its worker alive, so that the worker's final counters can still be read.
@@ -87,7 +98,7 @@ export class RunningTotals {
 
   /**
    * Returns the counters of the current worker's backends, plus what earlier workers counted since this
-   * method was first called.
+   * method was first called. A backend that has stayed idle is returned as the same object as before.
    * @param oldPids the workers from before a reload, newest first
    * @throws RuntimeSocketError
    */
@@ -99,15 +110,22 @@ export class RunningTotals {
     for (const session of this.#heldSessions) await this.#readWorker(session).catch(() => undefined)
     void this.#readOldWorkers(oldPids)
     const old = Map.groupBy([...this.#oldWorkerCounters.values()].flat(), ({ backend }) => backend)
-    const totals = backends.map(counters => ({
-      openInOldWorkers: sumOf(old.get(counters.backend) ?? [], 'open'),
-      ...counters,
-      ...this.#totals.get(counters.backend),
-    }))
-    this.#totals = new Map(
-      totals.map(counters => [counters.backend, buildSums(name => counters[name])]),
-    )
-    return totals
+    if (this.#totals.size > backends.length) this.#forgetOtherBackends(backends)
+    return backends.map(counters => {
+      const sums = this.#totals.get(counters.backend) ?? counters
+      const openInOldWorkers = sumOf(old.get(counters.backend) ?? [], 'open')
+      const last = this.#results.get(sums)
+      if (last?.counters === counters && last.totals.openInOldWorkers === openInOldWorkers)
+        return last.totals
+      const totals = { openInOldWorkers, ...counters, ...sums }
+      this.#results.set(sums, { counters, totals })
+      return totals
+    })
+  }
+
+  #forgetOtherBackends(current: readonly BackendCounters[]): void {
+    const names = new Set(current.map(({ backend }) => backend))
+    for (const name of this.#totals.keys()) if (!names.has(name)) this.#totals.delete(name)
   }
 
   /** Runs a reload, and reads the final counters of the worker that the reload replaces. */
@@ -172,31 +190,35 @@ export class RunningTotals {
       this.#oldWorkerCounters.set(pid, backends)
       // Skip a worker that this agent never read while it was the active worker, because its counts
       // include requests from before the agent started.
-      if (this.#workers.has(pid)) this.#addWorkerCounters(pid, backends)
+      const worker = this.#workers.get(pid)
+      if (worker !== undefined) this.#addWorkerCounters(worker, backends)
     }
     this.#isReadingOld = false
   }
 
   async #readWorker(session: RuntimeSession) {
     const info = await session.command('show info')
-    const backends = parseBackendCounters(await session.command(SHOW_BACKENDS))
+    const csv = await session.command(SHOW_BACKENDS)
     const table = await session.command(`show table ${REFUSED_TABLE}`) // a custom template may lack this table
-    this.#addWorkerCounters(
-      parseInfoNumber(info, 'Pid'),
-      backends,
-      Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0),
-    )
+    const pid = parseInfoNumber(info, 'Pid')
+    const worker = this.#workers.get(pid) ?? {
+      parse: createBackendParser(),
+      backends: new Map(),
+      refused: 0,
+    }
+    this.#workers.set(pid, worker)
+    if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
+    const backends = worker.parse(csv)
+    this.#addWorkerCounters(worker, backends, Number(/conn_cnt=(\d+)/.exec(table)?.[1] ?? 0))
     return { backends, info, connections: parseInfoNumber(info, 'CurrConns') }
   }
 
-  #addWorkerCounters(pid: number | undefined, backends: readonly BackendCounters[], refused = 0): void {
-    const last = this.#workers.get(pid) ?? { backends: new Map<string, BackendCounters>(), refused: 0 }
-    this.#workers.set(pid, last)
+  #addWorkerCounters(last: WorkerCounters, backends: readonly BackendCounters[], refused = 0): void {
     this.refused += Math.max(0, refused - last.refused)
     last.refused = Math.max(refused, last.refused)
-    if (this.#workers.size > WORKERS_KEPT) this.#workers.delete(this.#workers.keys().next().value)
     for (const now of backends) {
       const before = last.backends.get(now.backend)
+      if (now === before) continue
       const total = this.#totals.get(now.backend)
       const sums = buildSums(name => (total?.[name] ?? 0) + now[name] - (before?.[name] ?? 0))
       this.#totals.set(now.backend, sums)

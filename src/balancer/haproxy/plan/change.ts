@@ -48,7 +48,6 @@ export function isHaproxyStateUnchanged(before: Observation | undefined, now: Ob
     return false
   // Maps, ACLs and certificates aren't compared here, so assume that they changed.
   if (now.wantedAttachments.size > 0) return false
-  if (before.servers === now.servers) return true
   if (before.servers.size !== now.servers.size) return false
   for (const [key, server] of now.servers) {
     const old = before.servers.get(key)

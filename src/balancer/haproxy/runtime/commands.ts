@@ -110,69 +110,86 @@ const IS_CHECKING_BIT = 0x01
  * three others, and srv_port. The column order is stable, because HAProxy itself reads this format.
  */
 const SERVER_STATE =
-  /^\d+ (\S+) \S+ (\S+) (\S+) (\S+) (\S+) (\S+)(?: \S+){5} (\S+) (\S+)(?: \S+){3} (\S+)/gm
+  /^(\d+ (\S+) \S+ (\S+) (\S+) (\S+) (\S+) (\S+) \S+ )\S+((?: \S+){3} (\S+) (\S+)(?: \S+){3} (\S+).*)/
+
+interface StateLine {
+  /** The line's text before and after `srv_time_since_last_change`, which changes every second. */
+  readonly start: string
+  readonly end: string
+  readonly key: string
+  readonly server: ObservedServer
+}
 
 /**
  * Parses the response to `show servers state`.
- * @param before The previous result. Its unchanged entries are reused, which avoids most of the garbage
- *   that a pass would create.
  * @returns The servers, keyed by `backend/server`.
  */
-export function parseServersState(
-  text: string,
-  before?: ReadonlyMap<string, ObservedServer>,
-): Map<string, ObservedServer> {
-  const states = new Map<string, ObservedServer>()
-  const earlier = before?.entries() // HAProxy always lists the servers in the same order.
-  for (const cells of text.matchAll(SERVER_STATE)) {
-    const {
-      1: backend,
-      2: name,
-      3: ip = '',
-      4: state,
-      5: admin,
-      6: weight,
-      7: check,
-      8: agentCheck,
-      9: port,
-    } = cells
-    const key = `${backend}/${name}`
-    const server = {
-      ip,
-      port: Number(port),
-      weight: Number(weight),
-      admin: toAdminState(Number(admin)),
-      isUp: state !== '0',
-      isChecked: ((Number(check) | Number(agentCheck)) & HAS_CHECK_BIT) !== 0,
-      isChecking: (Number(check) & IS_CHECKING_BIT) !== 0,
-    }
-    const last = earlier?.next().value
-    if (last?.[0] === key && isSameServerState(last[1], server)) states.set(last[0], last[1])
-    // Copy `ip`, because a substring would keep the whole response in memory.
-    else states.set(key, { ...server, ip: Buffer.from(ip).toString() })
-  }
-  return states
+export function parseServersState(text: string): Map<string, ObservedServer> {
+  return createServersStateParser()(text)
 }
 
 /**
- * Removes the `srv_time_since_last_change` column from the response to `show servers state`, so that
- * two responses are identical unless a server has changed.
+ * Returns a function like `parseServersState` that only parses the lines that have changed since it last
+ * saw them. An unchanged server is returned as the same object.
  */
-export function withoutTimeSinceLastChange(text: string): string {
-  return text.replace(/(\n(?:[^ \n]+ ){9})\d+/g, '$1')
+export function createServersStateParser(): (text: string) => Map<string, ObservedServer> {
+  const linesByBackend = new Map<number, (StateLine | undefined)[]>()
+  return text => {
+    const states = new Map<string, ObservedServer>()
+    let backendId = -1
+    let known: (StateLine | undefined)[] = []
+    let index = 0 // HAProxy always lists a backend's servers in the same order.
+    for (const line of text.split('\n')) {
+      const id = Number.parseInt(line, 10)
+      if (Number.isNaN(id) || !line.includes(' ')) continue
+      if (id !== backendId) {
+        backendId = id
+        known = linesByBackend.get(id) ?? []
+        linesByBackend.set(id, known)
+        index = 0
+      }
+      const last = known[index]
+      const parsed = last !== undefined && isSameLine(line, last) ? last : parseStateLine(line)
+      known[index++] = parsed
+      if (parsed !== undefined) states.set(parsed.key, parsed.server)
+    }
+    return states
+  }
 }
 
-function isSameServerState(a: ObservedServer, b: ObservedServer): boolean {
-  return (
-    a.ip === b.ip &&
-    a.port === b.port &&
-    a.weight === b.weight &&
-    a.admin === b.admin &&
-    a.isUp === b.isUp &&
-    a.isChecked === b.isChecked &&
-    a.isChecking === b.isChecking &&
-    a.sessions === b.sessions
-  )
+function isSameLine(line: string, { start, end }: StateLine): boolean {
+  // Comparing slices is several times faster than `startsWith`.
+  return line.slice(0, start.length) === start && line.slice(line.indexOf(' ', start.length)) === end
+}
+
+function parseStateLine(line: string): StateLine | undefined {
+  // Copy the line, because a substring would keep the whole response in memory.
+  const cells = SERVER_STATE.exec(Buffer.from(line).toString())
+  if (cells === null) return undefined
+  const [
+    ,
+    start = '',
+    backend,
+    name,
+    ip = '',
+    state,
+    admin,
+    weight,
+    end = '',
+    check,
+    agentCheck,
+    port,
+  ] = cells
+  const server = {
+    ip,
+    port: Number(port),
+    weight: Number(weight),
+    admin: toAdminState(Number(admin)),
+    isUp: state !== '0',
+    isChecked: ((Number(check) | Number(agentCheck)) & HAS_CHECK_BIT) !== 0,
+    isChecking: (Number(check) & IS_CHECKING_BIT) !== 0,
+  }
+  return { start, end, key: `${backend}/${name}`, server }
 }
 
 function toAdminState(bits: number): AdminState {

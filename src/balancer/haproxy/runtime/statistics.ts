@@ -54,7 +54,7 @@ export function buildStatCommandsForBackends(
  * omitted. The backend is addressed by ID, because a frontend can have the same name. The `#` marks the
  * number as an ID, which HAProxy could otherwise mistake for the name of a pool.
  */
-function buildStatCommand(backendId: string, serverId = '-1'): string {
+export function buildStatCommand(backendId: string | number, serverId = '-1'): string {
   return `show stat #${backendId} 4 ${serverId}`
 }
 
@@ -74,14 +74,19 @@ type StatRow = (column: string) => string
  */
 export function mapStatRows<T>(csv: string, read: (row: StatRow) => T): T[] {
   const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
+  const split = createRowSplitter(head)
+  return rows.map(row => read(split(row)))
+}
+
+function createRowSplitter(head: string): (row: string) => StatRow {
   const names = splitCsvRow(head.replace(/^# /, ''))
   const columns = new Map(names.map((name, index) => [name, index]))
   // The half of each row after the `-` column is skipped. It holds the HTTP/2 and TLS counters.
   const usedColumnCount = columns.get('-')
-  return rows.map(row => {
+  return row => {
     const cells = splitCsvRow(row, usedColumnCount)
-    return read(column => cells[columns.get(column) ?? -1] ?? '')
-  })
+    return column => cells[columns.get(column) ?? -1] ?? ''
+  }
 }
 
 export function parseStatistics(csv: string): ServerStatistics[] {
@@ -104,12 +109,41 @@ export function parseBackendCounters(csv: string): BackendCounters[] {
   return mapStatRows(csv, toBackendCounters)
 }
 
+/**
+ * Matches the row of a backend without sessions, up to the column `bck`. As long as this part stays the
+ * same, the backend has had no request, and has the same number of servers in rotation.
+ */
+const IDLE_BACKEND_COLUMNS = /^[^,]+,BACKEND,0,\d*,0,(?:[^,]*,){16}/
+
+/**
+ * Returns a function like `parseBackendCounters` for the successive responses of one worker. For a
+ * backend that has stayed idle, it returns the same object as before, so that callers can skip it.
+ */
+export function createBackendParser(): (csv: string) => BackendCounters[] {
+  const idle: ({ readonly start: string; readonly counters: BackendCounters } | undefined)[] = []
+  return csv => {
+    const [head = '', ...rows] = csv.split('\n').filter(row => row !== '')
+    const split = createRowSplitter(head)
+    return rows.map((row, index) => {
+      const last = idle[index] // A worker always lists its backends in the same order.
+      if (last !== undefined && row.startsWith(last.start)) return last.counters
+      const copy = Buffer.from(row).toString() // A substring would keep the whole response in memory.
+      const counters = toBackendCounters(split(copy))
+      const [start] = IDLE_BACKEND_COLUMNS.exec(copy) ?? []
+      idle[index] = start === undefined ? undefined : { start, counters }
+      return counters
+    })
+  }
+}
+
 function toBackendCounters(row: StatRow) {
   const count = (column: string) => parseCount(row(column))
   const isHttp = row('mode') === 'http'
   const ended = count('stot') - count('scur')
   return {
     backend: row('pxname'),
+    /** HAProxy's number for the backend, which can change with a reload. */
+    id: count('iid'),
     /**
      * The requests and tunnels that are currently open, including queued requests. In TCP mode, the
      * open connections.

@@ -113,7 +113,7 @@ test('a file is not read again until it changes (O51)', async () => {
     return systemClock.after(delayMs < 10_000 ? delayMs : BROKEN_MS * 2, callback)
   }
   const provider = await start(path, scope, { clock: { ...systemClock, after } })
-  await until(() => pauses.at(-1) === 10_000)
+  await until(() => pauses.at(-1) === 60_000)
   write(path, '10.0.0.2:80')
   await until(() => textOf(provider) === '10.0.0.2:80')
 })

@@ -18,10 +18,10 @@ import { parseTargets, type Target, type Targets } from './targets.ts'
 /** The interval at which the file is checked for changes. */
 const POLL_MS = 500
 /**
- * The interval at which an unchanged file is read anyway, because a network disk may cache its
- * modification time, and because its host names have to be resolved again.
+ * The interval at which an unchanged file is read anyway. Its host names have to be resolved again, and
+ * a network disk may cache its modification time.
  */
-const UNCHANGED_READ_MS = 10_000
+const UNCHANGED_READ_MS = { withNames: 10_000, withoutNames: 60_000 }
 const FILE_BYTES_MAX = 4 * 2 ** 20
 const READ_MS_MAX = 5_000
 /**
@@ -73,6 +73,7 @@ class FileProvider implements Provider {
     | undefined
   /** True if the last poll found a usable list. */
   #wasGood = false
+  #hasNames = false
 
   constructor(path: string, context: PoolContext) {
     this.source = { provider: 'file', list: path }
@@ -104,7 +105,8 @@ class FileProvider implements Provider {
         firstPoll.resolve()
         // Read a changed file once more, because a second write can leave its size and times the same.
         const isSettled = listing === before && this.#addresses.hasAllAddresses()
-        await changes.wait(isSettled ? UNCHANGED_READ_MS : POLL_MS, signal)
+        const settledMs = UNCHANGED_READ_MS[this.#hasNames ? 'withNames' : 'withoutNames']
+        await changes.wait(isSettled ? settledMs : POLL_MS, signal)
       }
     })
     const timer = clock.after(FIRST_POLL_MS_MAX, firstPoll.resolve)
@@ -127,6 +129,7 @@ class FileProvider implements Provider {
     const found = await this.#read(signal).then(text => this.#parseIfTrusted(text), describeReadError)
     if (typeof found === 'string') return { unknown: found }
     const names = found.targets.map(({ host }) => host).filter(host => isIP(host) === 0)
+    this.#hasNames = names.length > 0
     await this.#withDiskTimeout(LOOKUP_MS_MAX, this.#addresses.trackNames(names), signal).catch(
       () => undefined,
     )

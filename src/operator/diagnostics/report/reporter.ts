@@ -94,8 +94,11 @@ const SERVERS_PER_SECOND = 40
  * reads 4 MB for 5,000 servers and delays other changes.
  */
 const SERVERS_PER_SECOND_MAX = 200
-/** The interval between passes while there are no faults, jobs or changes. */
-const QUIET_PASS_SECONDS = 10
+/**
+ * The interval between passes while there are no faults, jobs or changes. Unless someone is watching the
+ * report, it grows with the number of servers.
+ */
+const QUIET_PASS_SECONDS = { min: 10, max: 60, perServer: 0.1 }
 /**
  * How often the facts are fetched again from an agent that has an alert. `watched` applies while a
  * dashboard is open, and `unwatched` otherwise.
@@ -377,9 +380,7 @@ export class Reporter {
     // someone is watching.
     const showsRate = this.#isWatched() && scale.some(({ need }) => need !== undefined)
     const isQuiet = !this.#hasFault && jobs.length === 0 && !showsRate
-    const isPassDue = isQuiet
-      ? second % Math.max(QUIET_PASS_SECONDS, this.#secondsBetweenAllServerReports()) === 0
-      : areServersDue
+    const isPassDue = isQuiet ? second % this.#secondsBetweenQuietPasses() === 0 : areServersDue
     if (this.#haveAddressesChanged() || conditions() !== before || isPassDue) this.wake()
     this.#deps.traffic.setPools(pools)
     if (this.#watchers > 0) void this.#sendTraffic(areServersDue)
@@ -606,6 +607,12 @@ export class Reporter {
 
   #isWatched(): boolean {
     return this.#watchers > 0 || this.#deps.sources.clock.nowMs() - this.#askedAtMs < WATCHED_MS
+  }
+
+  #secondsBetweenQuietPasses(): number {
+    const { min, max, perServer } = QUIET_PASS_SECONDS
+    const forSize = this.#isWatched() ? 0 : Math.min(max, Math.round(perServer * this.#serverCount()))
+    return Math.max(min, forSize, this.#secondsBetweenAllServerReports())
   }
 
   /**

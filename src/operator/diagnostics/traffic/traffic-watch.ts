@@ -31,8 +31,6 @@ const MISSED_FAILURES_MAX = 6
  * cause one or two failures.
  */
 const FAILURE_THRESHOLDS = { countMin: 3, shareMin: 0.01 }
-/** Covers the period of the request counts in the status, which is 5 minutes, with room to spare. */
-const COUNTED_MS = 400_000
 /**
  * The thresholds at which `requests-fail` becomes critical. At least `clientsMin` clients must be
  * affected. In addition, the failures must still reach `countMin` and `shareMin` after leaving out the
@@ -70,8 +68,8 @@ export class TrafficWatch {
   readonly #causes = new RequestCauses()
   #notableClients: NotableClients = { full: undefined, proxies: [], limited: [], addressCount: 0 }
   #alerts: readonly RequestAlert[] = []
-  /** When a request last failed. The start counts too, because the status includes earlier requests. */
-  #anyFailedAtMs: number | undefined
+  /** True if the status may count a failed request. At the start, it can include earlier requests. */
+  #mayCountFailures = true
 
   /** The alerts whose conditions were true at the last sample. */
   get alerts(): readonly RequestAlert[] {
@@ -92,16 +90,20 @@ export class TrafficWatch {
     this.#samples = [{ atMs, wallMs, spanMs, pools, refused: sample.refused }, ...this.#samples]
     for (const [pool, counts] of pools)
       if (countFailuresExceptLimited(counts) > 0) this.#failedAtMs.set(pool, atMs)
-    if (this.#anyFailedAtMs === undefined || this.#failedAtMs.size > 0) this.#anyFailedAtMs = nowMs
-    const counts = nowMs - this.#anyFailedAtMs < COUNTED_MS ? readCounts() : {}
+    const counts = this.#mayCountFailures || this.#failedAtMs.size > 0 ? readCounts() : {}
+    this.#mayCountFailures = Object.values(counts).some(({ failed }) => failed > 0)
     this.#causes.add(sample.earlyEnds, wallMs)
     this.#notableClients = sample.clients ?? this.#notableClients
     const refused = this.#causes.unread
+    const mayHaveAlert = ([pool, { queued }]: [string, PoolSample]) =>
+      queued > 0 || this.#mayCountFailures || this.#failedAtMs.has(pool)
     this.#alerts = [
-      ...[...pools].flatMap(([pool, { queued }]) => [
-        ...(queued > 0 ? [{ code: 'requests-queue', pool, queued } as const] : []),
-        ...this.#withTotalFailure(this.#findFailureAlerts(pool, nowMs), pool, counts),
-      ]),
+      ...[...pools]
+        .filter(mayHaveAlert)
+        .flatMap(([pool, { queued }]) => [
+          ...(queued > 0 ? [{ code: 'requests-queue', pool, queued } as const] : []),
+          ...this.#withTotalFailure(this.#findFailureAlerts(pool, nowMs), pool, counts),
+        ]),
       ...this.#causes.listSince(0).filter(isLasting),
       ...this.#findClientAlerts(nowMs),
       ...(refused >= UNPARSABLE_REQUESTS_MIN ? [{ code: 'request-too-large', refused } as const] : []),
