@@ -189,6 +189,18 @@ test('a module imports only modules that come before it', () => {
   expect(wrong.map(({ file, target }) => `${file} imports ${target}`)).toEqual([])
 })
 
+test('an agent loads the HAProxy module only if its host is a load balancer', () => {
+  const loaded = new Set([join(src, 'agent/index.ts')])
+  for (const path of loaded) {
+    const imports = readFileSync(path, 'utf8').matchAll(
+      /^(?:import|export) (?!type )[^'(=]*from '(\.[^']*)'/gm,
+    )
+    for (const [, target = ''] of imports) loaded.add(resolve(dirname(path), target))
+  }
+  expect(loaded).toContain(join(src, 'host/supervisor/index.ts'))
+  expect(loaded).not.toContain(join(src, 'balancer/haproxy/index.ts'))
+})
+
 test('there are no import cycles, not even for types', () => {
   const paths = [...files.map(name => join(src, name)), ...rigFiles]
   const targetsOf = (path: string) =>

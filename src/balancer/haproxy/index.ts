@@ -48,7 +48,6 @@ export { BUILT_IN_TEMPLATES } from './file/built-in-templates.ts'
 export { linkStickTables, type TableLink } from './drivers/table-link.ts'
 export { isLuaNoise } from './file/lua.ts'
 export type { MaintenancePages } from './file/protections.ts'
-export { LIMITED_MINUTES } from './file/request-limits.ts'
 export { LINKS_MAX } from './file/peers.ts'
 export { exampleData } from './file/template.ts'
 export {
@@ -63,4 +62,3 @@ export { assertStartable, renderPreviewFiles, buildHaproxySpec, startBalancer } 
 export type { RemainingRequests } from './runtime/remaining-requests.ts'
 export type { HaproxySpec, HaproxyProcess } from './drivers/supervised-process.ts'
 export { readTemplate } from './drivers/config-files.ts'
-export { PROBE_PATH } from './file/client-protection.ts'

@@ -7,7 +7,7 @@ import {
 import type { PeerRequests } from '../../cluster/peers/index.ts'
 import type { NodeTags } from '../../host/announce/index.ts'
 import { AwaitedPools } from '../../balancer/drain/index.ts'
-import { type Balancer, type BalancerStatus, type ServerStatus } from '../../balancer/haproxy/index.ts'
+import type { Balancer, BalancerStatus, ServerStatus } from '../../balancer/haproxy/index.ts'
 import {
   addRequestTotals,
   type CountsExchange,

@@ -839,3 +839,12 @@ function checkPoolScale(parsed: z.output<typeof pool>, report: ReportProblem): v
         : `needs "command", because the pool has several orchestrators: ${orchestrators.join(', ')}`,
     )
 }
+
+/** How long a client stays limited to a few requests after it blocked or flooded a server. */
+export const LIMITED_MINUTES = 10
+
+/**
+ * HAProxy responds to this path itself, so that `muster status` can test whether a site is reachable
+ * even while its service is asleep.
+ */
+export const PROBE_PATH = '/.well-known/muster-probe'

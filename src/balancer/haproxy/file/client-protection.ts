@@ -9,7 +9,7 @@ import {
   CLIENTS_TABLE,
 } from '../config/config.ts'
 import { hasAccessRestrictions } from '../config/protections.ts'
-import type { FrontendSettings } from '../config/schema.ts'
+import { type FrontendSettings, PROBE_PATH } from '../config/schema.ts'
 
 /**
  * The sections that declare the stick tables in which each IP address's connections are counted.
@@ -264,9 +264,3 @@ function countProxiesTrustedInHeader(
 function untrustedCondition(frontend: FrontendSettings, config: BalancerConfig): string {
   return countProxiesTrustedInHeader(frontend, config) === 0 ? '' : ' !muster.trusted'
 }
-
-/**
- * HAProxy responds to this path itself, so that `muster status` can test whether a site is reachable
- * even while its service is asleep.
- */
-export const PROBE_PATH = '/.well-known/muster-probe'

@@ -14,7 +14,7 @@ import {
   STREAMS_TABLE,
   TURNS_TABLE,
 } from '../config/config.ts'
-import type { PoolSettings } from '../config/schema.ts'
+import { LIMITED_MINUTES, type PoolSettings } from '../config/schema.ts'
 import { NEARLY_FULL, CLIENT_KEY } from './client-protection.ts'
 
 /**
@@ -59,8 +59,6 @@ const PROBE_INTERVAL_S = 2
  * out of a pool.
  */
 const POOLS_FULL = (NEARLY_FULL + 1) / 2
-/** How long a client stays limited to a few requests after it blocked or flooded a server. */
-export const LIMITED_MINUTES = 10
 
 /**
  * The sections that declare the stick tables for the per-client limits. The keys are `ADDRESS@POOL` and

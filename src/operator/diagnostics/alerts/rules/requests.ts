@@ -15,7 +15,7 @@ import {
   shell,
   evaluateForFields,
 } from '../../../../base/tools/index.ts'
-import { LIMITED_MINUTES } from '../../../../balancer/haproxy/index.ts'
+import { LIMITED_MINUTES } from '../../../../balancer/haproxy/config/schema.ts'
 import { checksOnlyPort, poolText, getPoolTitle } from '../cases.ts'
 import type { Facts } from '../facts.ts'
 import type { RequestAlert, RequestCause } from '../request-alert.ts'
