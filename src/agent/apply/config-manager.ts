@@ -184,14 +184,22 @@ export class ConfigManager {
    * @throws ConfigError, or any error of `BalancerWiring.plan`
    */
   async plan(): Promise<PlanReport> {
+    const { next, balancerPlan } = await this.#previewFiles()
+    return this.#buildPlan(next, balancerPlan)
+  }
+
+  /** Unlike `plan`, this doesn't mask the secrets in HAProxy's file, which is slow with many pools. */
+  async #previewFiles() {
     const problem = this.#lastProblem
     const next = this.readFiles()
-    const plan = this.#buildPlan(next, await this.#previewBalancerChange(toBalancerSettings(next)))
-    const hasChanges = plan.method !== 'nothing' || plan.settings.length + plan.services.length > 0
+    const balancerPlan = await this.#previewBalancerChange(toBalancerSettings(next))
+    const { settings, services } = this.#buildPlan(next, undefined)
+    const hasChanges =
+      (balancerPlan?.method ?? 'nothing') !== 'nothing' || settings.length + services.length > 0
     // If the files match the active configuration again, clear the alert about the last failure. Keep
     // it if another change failed while the plan was being computed.
     if (!hasChanges && this.#lastProblem === problem) this.#lastProblem = undefined
-    return plan
+    return { next, balancerPlan }
   }
 
   /**
@@ -255,7 +263,7 @@ export class ConfigManager {
    */
   async findFileProblem(): Promise<BalancerProblem | undefined> {
     try {
-      const { refusal } = await this.plan()
+      const { refusal } = (await this.#previewFiles()).balancerPlan ?? {}
       return refusal === undefined ? undefined : { code: 'config-refused', message: refusal }
     } catch (failure) {
       const problem = classifyFailure(failure)

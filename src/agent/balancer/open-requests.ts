@@ -20,12 +20,14 @@ export async function readOpenRequests({
     throw failure
   })
   if (requests === undefined) return undefined
+  const names = new Set(pools.map(({ name }) => name))
   return (pool, address) => {
     // A custom template can give this pool's backends any name, so count the requests in every backend
     // that doesn't belong to another pool.
-    const otherPools = pools.map(({ name }) => name).filter(name => name !== pool)
     const counts = [...(requests.get(address)?.servers ?? [])]
-    const poolCounts = counts.filter(([server]) => !otherPools.includes(poolOf(server)))
+    const poolCounts = counts.filter(
+      ([server, count]) => count > 0 && (poolOf(server) === pool || !names.has(poolOf(server))),
+    )
     return sumOf(poolCounts, ([, count]) => count)
   }
 }

@@ -237,7 +237,7 @@ export function createRequestCounter(
       )) {
         // New clients never reach an old worker.
         const closed = { ...old, isOpen: false, isReachable: false }
-        requests.set(endpoint, sumRemainingRequests(requests.get(endpoint) ?? NO_REQUESTS, closed))
+        requests.set(endpoint, sumRemainingRequests([requests.get(endpoint) ?? NO_REQUESTS, closed]))
       }
     }
     return requests

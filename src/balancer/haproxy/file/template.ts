@@ -110,7 +110,9 @@ function registerCachingEachHelper(handlebars: typeof Handlebars): void {
     const fn = (item: unknown, frame: object) => {
       if (typeof item !== 'object' || item === null) return options.fn(item, frame)
       const known = texts.get(item) ?? new Map<unknown, string>()
-      if (!known.has(block)) texts.set(item, known.set(block, options.fn(item, frame)))
+      // Copy the text, which is otherwise kept as a tree of all the pieces that it was joined from.
+      if (!known.has(block))
+        texts.set(item, known.set(block, Buffer.from(options.fn(item, frame)).toString()))
       return known.get(block)
     }
     return each.call(this, list, this === options.data.root ? { ...options, fn } : options)

@@ -83,7 +83,7 @@ test('the requests of two workers are summed, keeping the oldest and the most re
     isReachable: true,
     servers: y,
   }
-  expect(sumRemainingRequests(a, b)).toEqual({
+  expect(sumRemainingRequests([a, b])).toEqual({
     ...b,
     sessions: 3,
     agesMs: [5_000],

@@ -1,7 +1,12 @@
-import { formatAddress } from '../../../base/tools/index.ts'
+import { formatAddress, sumOf } from '../../../base/tools/index.ts'
 import type { ObservedServer } from '../../pool/index.ts'
 import { parseServersState } from './commands.ts'
-import { parseSessions, parseStatisticsByServer, countOpenSessions } from './statistics.ts'
+import {
+  parseSessions,
+  parseStatisticsByServer,
+  countOpenSessions,
+  withoutFreeSlots,
+} from './statistics.ts'
 
 /** HAProxy's unfinished requests to one address. */
 export interface RemainingRequests {
@@ -78,7 +83,8 @@ export function countRemainingRequests(
     (endpointsOf?.(server) ?? [formatAddress(state)]).map(endpoint => ({ server, state, endpoint })),
   )
   const byEndpoint = Map.groupBy(servers, ({ endpoint }) => endpoint)
-  const statistics = parseStatisticsByServer(texts.stat)
+  const names = new Set(servers.map(({ server }) => server))
+  const statistics = parseStatisticsByServer(withoutFreeSlots(texts.stat, server => !names.has(server)))
   const ages = parseSessionAges(texts.sess ?? '')
   const requestsOn = (server: string, state?: ObservedServer): RemainingRequests => {
     const sessions = countOpenSessions(statistics.get(server))
@@ -96,10 +102,10 @@ export function countRemainingRequests(
     const current = (byEndpoint.get(endpoint) ?? []).map(({ server, state }) =>
       requestsOn(server, state),
     )
-    const sum = current.reduce(sumRemainingRequests, NO_REQUESTS)
+    const sum = sumRemainingRequests(current)
     if (sum.isReachable) return [endpoint, sum]
     const formerServers = (former.get(endpoint) ?? []).filter(server => !sum.servers.has(server))
-    return [endpoint, formerServers.map(server => requestsOn(server)).reduce(sumRemainingRequests, sum)]
+    return [endpoint, sumRemainingRequests([sum, ...formerServers.map(server => requestsOn(server))])]
   })
   return new Map(counts)
 }
@@ -131,18 +137,20 @@ export function filterStatesByEndpoints(
  */
 const SERVER_ADDRESS_LINE = /^\d+ (\S+) \S+ (\S+) (\S+)(?: \S+){13} (\S+)/gm
 
-export function sumRemainingRequests(a: RemainingRequests, b: RemainingRequests): RemainingRequests {
-  const servers = new Map(a.servers)
-  for (const [server, sessions] of b.servers) servers.set(server, sessions + (servers.get(server) ?? 0))
-  const quietTimes = [a.quietMs, b.quietMs].filter(ms => ms !== undefined)
+export function sumRemainingRequests(parts: readonly RemainingRequests[]): RemainingRequests {
+  const servers = new Map<string, number>()
+  for (const part of parts)
+    for (const [server, sessions] of part.servers)
+      servers.set(server, sessions + (servers.get(server) ?? 0))
+  const quietTimes = parts.flatMap(({ quietMs }) => quietMs ?? [])
   return {
-    sessions: a.sessions + b.sessions,
+    sessions: sumOf(parts, 'sessions'),
     servers,
-    agesMs: [...a.agesMs, ...b.agesMs],
-    transfers: a.transfers + b.transfers,
+    agesMs: parts.flatMap(({ agesMs }) => agesMs),
+    transfers: sumOf(parts, 'transfers'),
     quietMs: quietTimes.length === 0 ? undefined : Math.min(...quietTimes),
-    isOpen: a.isOpen || b.isOpen,
-    isReachable: a.isReachable || b.isReachable,
+    isOpen: parts.some(({ isOpen }) => isOpen),
+    isReachable: parts.some(({ isReachable }) => isReachable),
   }
 }
 
