@@ -1,6 +1,6 @@
 /** Helpers shared by the benchmarks that measure CPU time and memory. */
 import { execFileSync } from 'node:child_process'
-import { readFileSync } from 'node:fs'
+import { mkdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { bareLoopback } from '../test/harness/namespaces.ts'
 import { programPath } from '../test/harness/programs.ts'
@@ -19,6 +19,7 @@ export const SERVER_HOSTS = [11, 12, 13]
  */
 export class CostTier extends Tier {
   constructor({ directory }: Bench) {
+    mkdirSync(directory, { recursive: true }) // An earlier tier of the same benchmark has removed it.
     super(bareLoopback(), PORTS, directory)
     this.node = packagedNode()
     this.defaultKey = CLUSTER_KEY

@@ -24,6 +24,7 @@ import { distanceTable } from './distance.ts'
 import { enclosed } from './enclosure.ts'
 import { healTable } from './heal.ts'
 import { idleTable, packagedNode } from './idle.ts'
+import { lostPostsTable } from './lost-posts.ts'
 import { overloadTable } from './overload.ts'
 import { largePoolTable, manyPoolsTable } from './large-pool.ts'
 import { poolsTable } from './pools.ts'
@@ -33,13 +34,23 @@ import { memoryTable } from './memory.ts'
 import { type Ratios, record, regressions } from './ratios.ts'
 import { requestTable } from './request.ts'
 import { sitesTable } from './sites.ts'
+import { sizesTable } from './sizes.ts'
 import { rulesTable } from './rules.ts'
 
 const INSIDE = 'MUSTER_BENCH_DIRECTORY'
 /** The time limit for a run that hangs. The duration of the `memory` benchmark is added to it. */
 const DEADLINE_S = 3 * 3_600
 /** The benchmarks whose ratios are recorded in `ratios.json`. */
-const CHECKED = ['request', 'sites', 'pools', 'commands', 'memory', 'large-pool', 'applications']
+const CHECKED = [
+  'request',
+  'sites',
+  'pools',
+  'commands',
+  'memory',
+  'large-pool',
+  'deploy',
+  'applications',
+]
 
 const TABLES: Readonly<Record<string, { readonly what: string; readonly table: Table }>> = {
   join: {
@@ -97,11 +108,19 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
     what: "CPU time for six kinds of a browser's traffic, compared with plain HAProxy, Traefik and Caddy",
     table: requestTable,
   },
+  'lost-posts': {
+    what: 'POSTs that each proxy loses when workers are replaced or hosts lose power',
+    table: lostPostsTable,
+  },
   pools: {
     what: 'cost at rest, memory and routing with 300 pools, compared with 30',
     table: poolsTable,
   },
   commands: { what: 'shell completion, and a search of a 500 MB log', table: commandsTable },
+  sizes: {
+    what: 'commands and API routes on a small site, and on a ten times larger one',
+    table: sizesTable,
+  },
   rules: { what: 'CPU time that each group of HAProxy rules adds to a GET', table: rulesTable },
   sites: { what: "CPU time of a load balancer's agent with 30 sites", table: sitesTable },
   memory: { what: 'memory of a site with HTTPS, under load and with deploys', table: memoryTable },

@@ -45,6 +45,19 @@ export async function poolsTable(bench: Bench): Promise<void> {
   bench.ratio(`a GET: the last of ${POOLS.many} domains / the first`, median(last) / median(first))
 }
 
+/** Returns the settings of pools that each have a domain, and two of `addresses` in a file of their own. */
+export function filePools(tier: CostTier, count: number, addresses: readonly string[]) {
+  const targets = JSON.stringify([{ targets: addresses.slice(0, 2) }])
+  const pools = Array.from({ length: count }, (_, index) => [
+    `site${index}`,
+    {
+      domains: [`http://site${index}.example.org`],
+      from: { file: write(tier, `servers-${count}-${index}.json`, targets) },
+    },
+  ])
+  return Object.fromEntries(pools)
+}
+
 async function startBalancer(
   tier: CostTier,
   host: number,
@@ -52,18 +65,10 @@ async function startBalancer(
   addresses: readonly string[],
 ) {
   const site = `${tier.ip(host)}:${tier.ports.site}`
-  const targets = JSON.stringify([{ targets: addresses.slice(0, 2) }])
-  const pools = Array.from({ length: count }, (_, index) => [
-    `site${index}`,
-    {
-      domains: [`http://site${index}.example.org`],
-      from: { file: write(tier, `servers-${host}-${index}.json`, targets) },
-    },
-  ])
   const settings = {
     stats: false,
     frontends: { http: { bind: site } },
-    pools: Object.fromEntries(pools),
+    pools: filePools(tier, count, addresses),
   }
   const balancer = tier.muster(`lb-${host}`, host, { balancer: settings })
   let pids = await pidsOf(balancer)

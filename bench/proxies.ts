@@ -11,6 +11,8 @@ export interface ProxyOptions {
   readonly pem?: string
   /** Writes an access log to a file. */
   readonly hasAccessLog?: boolean
+  /** Makes Traefik and Caddy check their servers once a second. HAProxy always checks them. */
+  readonly hasHealthChecks?: boolean
 }
 
 /**
@@ -50,12 +52,13 @@ export function startTraefik(
   tier: Tier,
   site: string,
   addresses: readonly string[],
-  { pem, hasAccessLog }: ProxyOptions = {},
+  { pem, hasAccessLog, hasHealthChecks }: ProxyOptions = {},
 ): TestProcess {
+  const healthCheck = hasHealthChecks ? { path: '/', interval: '1s', timeout: '500ms' } : undefined
   const servers = addresses.map(address => ({ url: `http://${address}` }))
   const http = {
     routers: { web: { rule: 'PathPrefix(`/`)', service: 'web', tls: pem && {} } },
-    services: { web: { loadBalancer: { servers } } },
+    services: { web: { loadBalancer: { servers, healthCheck } } },
   }
   const tls = pem && { stores: { default: { defaultCertificate: { certFile: pem, keyFile: pem } } } }
   return tier.run('traefik', [
@@ -71,12 +74,15 @@ export function startCaddy(
   tier: Tier,
   site: string,
   servers: readonly string[],
-  { pem, hasAccessLog }: ProxyOptions = {},
+  { pem, hasAccessLog, hasHealthChecks }: ProxyOptions = {},
 ): TestProcess {
+  const checks = hasHealthChecks
+    ? ' {\n health_uri /\n health_interval 1s\n health_timeout 500ms\n }'
+    : ''
   const [ip, port] = site.split(':')
   const head = pem === undefined ? `http://${site} {` : `https://:${port} {\n tls ${pem} ${pem}`
   const log = hasAccessLog ? ` log {\n output file ${join(tier.directory, 'caddy.log')}\n }\n` : ''
-  const text = `{\n admin off\n auto_https off\n default_sni 127.0.0.1\n}\n${head}\n bind ${ip}\n${log} reverse_proxy ${servers.join(' ')}\n}\n`
+  const text = `{\n admin off\n auto_https off\n default_sni 127.0.0.1\n}\n${head}\n bind ${ip}\n${log} reverse_proxy ${servers.join(' ')}${checks}\n}\n`
   const homes = { XDG_CONFIG_HOME: tier.directory, XDG_DATA_HOME: tier.directory }
   return tier.run(
     'caddy',
