@@ -53,8 +53,8 @@ export async function sizesTable(bench: Bench): Promise<void> {
     await timeHost(bench, 1),
     await timeHost(bench, GROWTH),
   )
-  const [one, many] = await timeApplications()
-  print(`${SMALL.applications} and ${GROWTH * SMALL.applications} applications`, one, many)
+  const [small, large] = await timeApplications()
+  print(`${SMALL.applications} and ${GROWTH * SMALL.applications} applications`, small, large)
 }
 
 async function timeHost(bench: Bench, factor: number): Promise<Timings> {
@@ -103,7 +103,7 @@ async function timeApplications(): Promise<[Timings, Timings]> {
   const deploy = (name: string) => {
     const web = {
       command: 'perl tiny-app.pl web',
-      domains: name === 'app0' ? '*' : `http://${name}.test`,
+      domains: name === 'app0' ? '*' : `*/${name}`,
     }
     fleet.configure(name, [1, 2], { web })
     fleet.commit(name, String(Date.now()), TINY_APP)
@@ -117,12 +117,12 @@ async function timeApplications(): Promise<[Timings, Timings]> {
     return timings
   }
   await deploy('app0')
-  const one = await timeAll()
+  const small = await timeAll()
   await severalAtOnce(
     Array.from({ length: GROWTH - 1 }, (_, at) => `app${at + 1}`),
     deploy,
   )
-  return [one, await timeAll()]
+  return [small, await timeAll()]
 }
 
 async function time(
