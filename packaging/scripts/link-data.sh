@@ -19,6 +19,7 @@ for argument; do
   elif [ -e "$path" ]; then
     rm -rf "$kept.muster-partial"
     cp -RpH -- "$path" "$kept.muster-partial"
+    sync -f "$kept.muster-partial"
     mv -T "$kept.muster-partial" "$kept"
   else
     case ${path##*/} in ?*.*) ;; *) mkdir "$kept" ;; esac

@@ -356,6 +356,19 @@ test('programs that walk a directory tree run confined, unless root itself wrote
   ])
 })
 
+test('deploys and backups rename through `renameDurably`, so that a power loss leaves no empty files (S72)', () => {
+  const exceptions = [
+    'deploy/host/drivers/tree-store.ts', // renames a tree that it is about to delete
+    'deploy/host/drivers/writable-layers.ts', // renames a symlink, and then syncs the whole layer
+  ]
+  const renaming = files.filter(
+    name =>
+      /^(deploy|replicas|cli)\/(?!.*\.test\.ts$)/.test(name) &&
+      /\brename(Sync)?\(/.test(readFileSync(join(src, name), 'utf8')),
+  )
+  expect(renaming.toSorted()).toEqual(exceptions)
+})
+
 test("exactly one function renames or deletes a volume's directory", () => {
   const changes = /\b(rename|rmdir|rm)(Sync)?\(|['"`](mv|rmdir|rm)['"` ]|-mindepth[^\n]*-delete/
   const only = ['host/volumes/drivers/rename-or-delete.ts']

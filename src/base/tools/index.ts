@@ -194,3 +194,4 @@ export { ProgramError, run, type RunOptions, commandSucceeds } from './drivers/r
 export { streamInput, streamOutput } from './drivers/streams.ts'
 export { measureDiskUsage } from './drivers/disk-usage.ts'
 export { probePort } from './drivers/probe-port.ts'
+export { renameDurably } from './drivers/rename-durably.ts'

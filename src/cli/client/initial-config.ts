@@ -27,6 +27,7 @@ import {
   commandSucceeds,
   systemRandom,
   UsageError,
+  syncDirectory,
 } from '../../base/tools/index.ts'
 import {
   DeployRefusedError,
@@ -313,7 +314,10 @@ async function writeDraft(
   })
   const append = (path: string, text: string, mode: number) => {
     if (project.isLink(path)) throw new UsageError(`${path} is a symbolic link, so nothing was written`)
-    appendFileSync(path, /[^\n]$/.test(project.readText(path)) ? `\n${text}` : text, { mode })
+    appendFileSync(path, /[^\n]$/.test(project.readText(path)) ? `\n${text}` : text, {
+      mode,
+      flush: true,
+    })
   }
   const mustIgnore =
     Object.keys(draft.secrets).length > 0 &&
@@ -322,6 +326,7 @@ async function writeDraft(
   if (lines.length > 0) {
     append(VARIABLES_FILE, lines.join(''), 0o600)
     chmodSync(VARIABLES_FILE, 0o600)
+    await syncDirectory('.') // The generated secrets exist nowhere else.
   }
   const files = Object.entries({ [APPLICATION_FILE]: draft.text(), ...draft.files }).filter(
     ([path]) => !existsSync(path),

@@ -88,6 +88,12 @@ test('an exported dump has a file for each database, and is imported as the same
   expect([format, String(await buffer(chunks))]).toEqual(['sql', DUMP])
 })
 
+test('a SQL file that ends in a comment does not swallow the first line of the next one (S71)', async () => {
+  const directory = folderWith({ '1.sql': 'SELECT 1; -- one', '2.sql': 'SELECT 2;\n' })
+  const { chunks } = await openLocalArchive(directory, true, signal)
+  expect(String(await buffer(chunks))).toBe('SELECT 1; -- one\nSELECT 2;\n')
+})
+
 test('a compressed dump is imported only if it is complete', async () => {
   const path = `${folderWith({})}/dump.sql.gz`
   const read = async () => String(await buffer((await openLocalArchive(path, true, signal)).chunks))

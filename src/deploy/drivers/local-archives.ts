@@ -3,11 +3,18 @@
  * system's `tar`, which may be GNU tar or BSD tar.
  */
 import { createReadStream, existsSync, lstatSync, readdirSync, statSync } from 'node:fs'
-import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rename, rm } from 'node:fs/promises'
+import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream'
 import { createGunzip } from 'node:zlib'
-import { printable, run, streamInput, streamOutput, UsageError } from '../../base/tools/index.ts'
+import {
+  printable,
+  run,
+  streamInput,
+  streamOutput,
+  UsageError,
+  renameDurably,
+} from '../../base/tools/index.ts'
 import type { Archive } from '../../host/volumes/index.ts'
 import { splitDump } from '../plan/split-dump.ts'
 
@@ -70,10 +77,18 @@ export async function openLocalArchive(
   const files = isDirectory ? names.map(name => join(path, name)) : [path]
   const isCompressed = (file: string) => /gz$/i.test(file)
   async function* read(): AsyncGenerator<Buffer> {
-    for (const file of files)
-      yield* isCompressed(file)
+    for (const file of files) {
+      let lastByte: number | undefined
+      const chunks = isCompressed(file)
         ? pipeline(createReadStream(file), createGunzip(), () => {})
         : createReadStream(file)
+      for await (const chunk of chunks as AsyncIterable<Buffer>) {
+        lastByte = chunk.at(-1)
+        yield chunk
+      }
+      // Otherwise a comment in the file's last line would swallow the first line of the next file.
+      if (format === 'sql' && lastByte !== undefined && lastByte !== 0x0a) yield Buffer.from('\n')
+    }
   }
   const bytes = files.some(isCompressed)
     ? undefined
@@ -111,7 +126,7 @@ export async function saveArchive(
     await mkdir(files)
     await (format === 'sql' ? saveDumps(chunks, files) : saveFiles(chunks, files, signal))
     await run(['chmod', '700', files])
-    await rename(files, target)
+    await renameDurably(files, target)
   } finally {
     await run(['chmod', '-R', 'u+rwX', partial]).catch(() => undefined)
     await rm(partial, { recursive: true, force: true })

@@ -35,7 +35,7 @@ export interface RunOptions extends Pick<SpawnOptions, 'cwd' | 'env'> {
    */
   readonly input?: string | Readable
   readonly keepsInput?: boolean
-  /** Called with each line of stdout and stderr. */
+  /** Called with each line of stderr and, unless `output` is given, of stdout. */
   readonly onLine?: ((line: string) => unknown) | undefined
   /** Aborting this signal kills the program's whole process group. */
   readonly signal?: AbortSignal | undefined
@@ -82,7 +82,8 @@ export async function run(
     child.stdout.on('data', (chunk: Buffer) =>
       (bytes += chunk.length) > OUTPUT_BYTES_MAX ? child.stdout.destroy() : chunks.push(chunk),
     )
-  const readers = (onLine === undefined ? [child.stderr] : [child.stdout, child.stderr]).map(stream =>
+  const readsStdout = onLine !== undefined && output === undefined
+  const readers = (readsStdout ? [child.stdout, child.stderr] : [child.stderr]).map(stream =>
     createInterface({ input: stream.pipe(createLineLimiter()) }).on('line', line => {
       onLine?.(line)
       if (line.trim() !== '' && lastLines.push(line) > LAST_LINES_MAX) lastLines.shift()

@@ -4,16 +4,8 @@
  * from files that the application wrote.
  */
 import { spawn } from 'node:child_process'
-import {
-  appendFileSync,
-  copyFileSync,
-  existsSync,
-  mkdirSync,
-  realpathSync,
-  renameSync,
-  chmodSync,
-} from 'node:fs'
-import { run } from '../../../base/tools/index.ts'
+import { appendFileSync, copyFileSync, existsSync, mkdirSync, realpathSync, chmodSync } from 'node:fs'
+import { run, renameDurably } from '../../../base/tools/index.ts'
 import { type AssetsPlan, HASHED_ASSET_PATTERN } from '../../../application/index.ts'
 import { removeRecursively } from './disk.ts'
 import { isFile, listTreeEntries, type LocalTree } from '../../protocol/drivers/tree.ts'
@@ -80,7 +72,9 @@ export async function copyAssetsFromImage(
     })
     for (const to of ['own', 'served']) copyMissingFiles(`${work}/raw`, `${work}/${to}`, () => true)
     await removeRecursively(`${work}/raw`)
-    if (!existsSync(directory)) renameSync(work, directory)
+    await renameDurably(work, directory).catch((failure: unknown) => {
+      if (!existsSync(directory)) throw failure // Another deploy may have been faster.
+    })
   } finally {
     await removeRecursively(work)
     await run(['docker', 'rm', '--volumes', container])

@@ -16,7 +16,13 @@ import {
   writeFileSync,
   writeSync,
 } from 'node:fs'
-import { type Account, hasCode, identifyProcess, run, sumOf } from '../../../base/tools/index.ts'
+import {
+  type Account,
+  hasCode,
+  identifyProcess,
+  sumOf,
+  renameDurably,
+} from '../../../base/tools/index.ts'
 import {
   isProcessTree,
   type applicationPaths,
@@ -125,10 +131,11 @@ export class TreeStore {
         for (const index of missing)
           verifyAndSetAttributes(`${directory}/files`, entries[index] as Entry, owner)
         writeFileSync(`${directory}/list.json`, JSON.stringify(entries))
-        await run(['sync', '-f', directory])
         // Another deploy may have uploaded the same file tree in the meantime.
-        if (existsSync(target)) await removeRecursively(directory)
-        else renameSync(directory, target)
+        await renameDurably(directory, target).catch(async (failure: unknown) => {
+          if (!existsSync(target)) throw failure
+          await removeRecursively(directory)
+        })
       },
     }
   }

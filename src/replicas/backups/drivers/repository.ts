@@ -7,7 +7,6 @@ import {
   mkdirSync,
   readdirSync,
   readFileSync,
-  renameSync,
   rmSync,
   statSync,
   writeFileSync,
@@ -21,6 +20,7 @@ import {
   poll,
   type RunOptions,
   writeFileAtomic,
+  renameDurably,
 } from '../../../base/tools/index.ts'
 import { isKeptPermanently, type Volumes } from '../../../host/volumes/index.ts'
 import { originalIdOf } from '../listing.ts'
@@ -186,7 +186,7 @@ export class Repository {
     if (existsSync(this.paths.repository)) return
     const unfinished = `${this.makeWorkDirectory()}/new`
     await runRestic({ ...this.location, repository: unfinished }, [...RESTIC, 'init'], { signal })
-    renameSync(unfinished, this.paths.repository)
+    await renameDurably(unfinished, this.paths.repository)
   }
 
   /**
