@@ -184,13 +184,14 @@ export const python: Language = {
 
 /**
  * Returns the command for a Celery worker, if the project defines a Celery app. Because only one
- * replica of the worker runs, it can also schedule the periodic tasks with `--beat`.
+ * replica of the worker runs, it can also schedule the periodic tasks with `--beat`. The schedule's
+ * file is kept in memory, because a database anywhere else would count as data that has no backup.
  */
 export function findCeleryWorker(project: Project): Record<string, string> {
   const [app] = project.searchSourceFiles(/^\w+\s*=\s*Celery\(/m)
   return app
     ? {
-        worker: shell`celery --app ${toPythonModule(app.file)} worker --beat --schedule /tmp/celerybeat`,
+        worker: shell`celery --app ${toPythonModule(app.file)} worker --beat --schedule /dev/shm/celerybeat`,
       }
     : {}
 }
