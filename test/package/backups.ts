@@ -35,6 +35,7 @@ const forAll = (work: (each: Application) => Promise<unknown>) => Promise.all(AL
 
 const STORIES = {
   start,
+  verified,
   rolledBack,
   destroyed,
   returns,
@@ -68,6 +69,26 @@ async function start(): Promise<void> {
   )
   assert.match(await shop.type('status'), /data .* ago on another host/)
   assert.match(await shop.type('doctor'), /lose the last \d minute/)
+}
+
+/** A row that was valid when it was written makes the dump impossible to load (V41). */
+async function verified(): Promise<void> {
+  await forAll(each => each.type('backup --verify'))
+  for (const each of ALL)
+    await eventually(
+      () => each.volume(),
+      ({ verifiedMs }) => verifiedMs !== undefined,
+    )
+  const { host } = await shop.volume()
+  await host.sh(
+    `${PSQL} -c "CREATE TABLE offers (until timestamptz CHECK (until > now())); INSERT INTO offers VALUES (now() + '1 ms')"`,
+  )
+  assert.match(await shop.type('backup --verify', 1), /cannot load the dump.*offers/)
+  const advice = await doctorSays(/(?<=muster )backup shop --verify/)
+  await host.sh(`${PSQL} -c 'DROP TABLE offers'`)
+  await shop.type(advice)
+  assert.doesNotMatch((await host.run('muster doctor')).output, /as a test/)
+  await forAll(each => each.check())
 }
 
 async function destroyed(): Promise<void> {

@@ -15,8 +15,8 @@ export function startBackups(node: NewNode, applications: Applications): Backups
       'GET /internal/offsite-backups': async ({ application }) => ({
         snapshots: await backups.listOffsite(application),
       }),
-      'POST /internal/backups': ({ application, isPull }) => {
-        backups.requestBackup(application, isPull)
+      'POST /internal/backups': ({ application, isPull, isVerify }) => {
+        backups.requestBackup(application, isPull, isVerify)
         return {}
       },
       'GET /internal/backup-hosts': ({ application }) => backups.listHosts(application),

@@ -8,17 +8,22 @@ import { resolveOutputFormat, print, printJson, printMessage } from '../output/o
 import { formatTable } from '../output/table.ts'
 
 type Host = { readonly label: string; readonly node?: string | undefined }
+type Mode = { readonly list?: boolean; readonly verify?: boolean }
 
 export const command: CommandSpec = {
-  options: [option('--list', 'only list the snapshots, on the hosts and in backup.repository')],
+  options: [
+    option('--list', 'only list the snapshots, on the hosts and in backup.repository'),
+    option('--verify', 'also restore the latest snapshots into a scratch directory, and check them'),
+  ],
   notes: `The backup runs on the hosts, so it continues if you press Ctrl-C. A volume that has not changed gets no new snapshot.
 The NUMBER column shows a snapshot's generation and sequence number, which determine the order of snapshots.
 The exit status is 0 if the latest snapshot of every volume is stored on the volume's host, on the backup host and in backup.repository,
 and the application has written no data outside its volumes.`,
-  examples: ['muster backup', 'muster backup --list'],
+  examples: ['muster backup', 'muster backup --list', 'muster backup --verify'],
   connection: 'api',
   remote: { takesApplication: 'always' },
-  async run(options: ApiOptions & { readonly list?: boolean }, [application]) {
+  async run(options: ApiOptions & Mode, [application]) {
+    if (options.list && options.verify) throw new UsageError('use either --list or --verify')
     if (application === undefined)
       throw new UsageError(
         "run this command in your application's directory. On a host, name the application, as in: muster backup shop",
@@ -34,7 +39,7 @@ and the application has written no data outside its volumes.`,
             `there is nothing to take a snapshot of, because no running release of ${application} has a volume`,
           ],
     )
-    const report = await collectSnapshotReports(socket, application, hosts, options.list === true)
+    const report = await collectSnapshotReports(socket, application, hosts, options)
     for (const problem of report.problems) problems.add(problem)
     const all = mergeSnapshotCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
@@ -55,14 +60,14 @@ and the application has written no data outside its volumes.`,
 }
 
 /**
- * Collects the snapshot lists from all hosts. Unless `onlyLists` is true, it first has the hosts take
- * new snapshots, and then copy them to the backup hosts.
+ * Collects the snapshot lists from all hosts. Unless `list` is set, it first has the hosts take
+ * new snapshots, copy them to the backup hosts and, with `verify`, restore them as a test.
  */
 async function collectSnapshotReports(
   socket: string,
   application: string,
   hosts: readonly Host[],
-  onlyLists: boolean,
+  { list: onlyLists = false, verify = false }: Mode,
 ) {
   const problems: string[] = []
   const onEachHost = async <T>(ask: (request: { application: string; node: string }) => Promise<T>) => {
@@ -77,11 +82,18 @@ async function collectSnapshotReports(
     })
     return (await Promise.all(results)).flat()
   }
-  for (const isPull of onlyLists ? [] : [false, true]) {
-    if (!isPull || hosts.length > 1)
-      printMessage(isPull ? 'copying the snapshots to the backup hosts' : 'taking snapshots')
+  const phases = [
+    { message: 'taking snapshots', flags: {} },
+    {
+      message: hosts.length > 1 && 'copying the snapshots to the backup hosts',
+      flags: { isPull: true },
+    },
+    ...(verify ? [{ message: 'restoring the snapshots as a test', flags: { isVerify: true } }] : []),
+  ]
+  for (const { message, flags } of onlyLists ? [] : phases) {
+    if (message) printMessage(message)
     await onEachHost(async request => {
-      await apiRequest(socket, 'POST /internal/backups', { ...request, isPull })
+      await apiRequest(socket, 'POST /internal/backups', { ...request, ...flags })
       await poll(async () => !(await apiRequest(socket, 'GET /internal/backups', request)).isBusy, {
         pauseMs: 200,
       })
@@ -94,7 +106,8 @@ async function collectSnapshotReports(
     }),
   )
   for (const { host, problems: own } of reports)
-    problems.push(...own.map(({ task, text }) => `${host}: the ${task} failed: ${text}`))
+    for (const { task, text, isTest } of own)
+      if (verify || !isTest) problems.push(`${host}: the ${task} failed: ${text}`)
   for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'found'))
     problems.push(
       `${host}: the backup is INCOMPLETE, because the application wrote data outside its volumes, and snapshots don't include that data`,

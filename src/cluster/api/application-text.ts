@@ -70,16 +70,21 @@ export function nextRunText({ nextMs }: ScheduleReport, nowMs: number): string {
 }
 
 /**
- * Describes the age and location of a volume's latest backups, for example `3 min ago on another host`.
+ * Describes the age and location of a volume's latest backups, for example `3 min ago on another host, verified 2 d ago`.
  */
-export function backupText({ snapshotMs, copyMs, offsiteMs }: VolumeReport, nowMs: number): string {
+export function backupText(
+  { snapshotMs, copyMs, offsiteMs, verifiedMs }: VolumeReport,
+  nowMs: number,
+): string {
   const describeCopy = (ms: number | undefined, place: string) =>
     ms ? [`${formatAge(Math.max(0, nowMs - ms))} ago ${place}`] : []
   const copies = [
     ...describeCopy(copyMs, 'on another host'),
     ...describeCopy(offsiteMs, 'in backup.repository'),
   ]
-  return (
-    (copies.length > 0 ? copies : describeCopy(snapshotMs, 'on its own host only')).join(', ') || 'none'
-  )
+  const best = copies.length > 0 ? copies : describeCopy(snapshotMs, 'on its own host only')
+  const verified = verifiedMs
+    ? `verified ${formatAge(Math.max(0, nowMs - verifiedMs))} ago`
+    : 'not verified'
+  return best.length > 0 ? [...best, verified].join(', ') : 'none'
 }

@@ -124,8 +124,12 @@ export function compareImportance(
   a: Pick<WrittenPath, 'example' | 'bytes'>,
   b: Pick<WrittenPath, 'example' | 'bytes'>,
 ): number {
-  const rank = ({ example }: typeof a) => Number(DATABASE_NAME.test(example))
+  const rank = ({ example }: typeof a) => Number(isDatabaseName(example))
   return rank(b) - rank(a) || (b.bytes ?? 0) - (a.bytes ?? 0)
+}
+
+export function isDatabaseName(path: string): boolean {
+  return DATABASE_NAME.test(path)
 }
 
 /**

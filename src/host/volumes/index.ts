@@ -65,6 +65,7 @@ export {
   supportsSqlDump,
   isDatabaseServerMount,
   isWithin,
+  listAppendOnlyFiles,
   parseMount,
   normalizePath,
   addExecToServerCommand,
@@ -78,4 +79,6 @@ export {
   type NamedPaths,
   type WrittenGroup,
   type WrittenPath,
+  isDatabaseName,
 } from './classify-files.ts'
+export { testRestore } from './drivers/test-restore.ts'

@@ -126,6 +126,18 @@ export function addExecToServerCommand(words: readonly string[]): readonly strin
 }
 
 /**
+ * Returns the names under which a Redis or Valkey with `--appendonly yes` finds its data, or nothing for
+ * any other service. Such a server ignores a `dump.rdb`, and starts empty.
+ */
+export function listAppendOnlyFiles({ command = [] }: MountSettings): string[] {
+  const line = [command].flat().join(' ')
+  const usesDefaultNames = !/--(append(dir|file)name|dir) /.test(line)
+  return /--appendonly ["']?yes/.test(line) && usesDefaultNames
+    ? ['appendonlydir', 'appendonly.aof']
+    : []
+}
+
+/**
  * Returns SHA-256 digests of the environment variables that hold a database's credentials, keyed by
  * variable name. The digests reveal when these variables change, which matters because a database that
  * already exists ignores such a change.

@@ -21,3 +21,4 @@ export {
   snapshotRow,
 } from './listing.ts'
 export { resolveBackupIntervalMs, isBackedUp, findLatestBackup, SKEW_MS_MAX } from './rules.ts'
+export { toPrivateServer } from './private-server.ts'

@@ -53,19 +53,15 @@ async function month(
       await pruneToDiskBudget(
         { read: () => store, forget: expired => store.forget(expired) },
         others,
-        DISK,
+        disk,
       )
       expect(store.snapshots[0]).toBe(last)
       if (disk().freeBytes - bytes < computeMinFreeBytes(disk())) store.skipped++
       else {
         store.snapshots.unshift({ volume: 'data', ip: '', storedMs: atMs, bytes, original } as Snapshot)
-        expect(
-          sumOf(stores, 'bytes') -
-            sumOf(
-              stores.flatMap(each => each.snapshots[0] ?? []),
-              'bytes',
-            ),
-        ).toBeLessThanOrEqual(DISK / 4)
+        expect(disk().freeBytes).toBeGreaterThanOrEqual(
+          Math.min(DISK / 6, DISK - othersOn(atMs / DAY_MS) - DISK / 4),
+        )
       }
     }
   }
@@ -74,12 +70,41 @@ async function month(
 
 const daysOf = ({ snapshots }: Store) => 30 - (snapshots.at(-1)?.storedMs ?? 0) / DAY_MS
 
-test('over a month, a growing database loses its own old snapshots, while its small neighbor keeps weeks of them', async () => {
+test('over a month, a growing database is left with seven daily snapshots, while its small neighbor keeps weeks of them', async () => {
   const [large, small] = await month([day => 5 + 2 * day, () => 1], () => 300)
   expect([large.skipped, small.skipped]).toEqual([0, 0])
-  expect(large.snapshots.length).toBeLessThan(4)
+  expect(large.snapshots.length).toBeLessThan(9)
+  expect(daysOf(large)).toBeGreaterThan(5)
   expect(daysOf(small)).toBeGreaterThan(21)
   expect(small.snapshots.length).toBeLessThan(96) // 72 of them are hourly
+})
+
+test('a volume that is larger than the budget keeps its history, because deleting it would free nothing (S63)', async () => {
+  const snapshots = Array.from(
+    { length: 60 },
+    (_, age) => ({ volume: 'data', ip: '', storedMs: (60 - age) * HOUR_MS, bytes: 300 }) as Snapshot,
+  )
+  const forgotten: Snapshot[] = []
+  const backups = {
+    read: () => ({ bytes: 305, snapshots }),
+    forget: async (expired: readonly Snapshot[]) => void forgotten.push(...expired),
+  }
+  const disk = () => ({ totalBytes: DISK, freeBytes: 200 })
+  expect(await pruneToDiskBudget(backups, [], disk)).toBe(false)
+  expect(forgotten).toEqual([])
+})
+
+test('a database whose seven daily snapshots would fill the disk keeps fewer, and is still backed up', async () => {
+  const [store] = await month([() => 150], () => 300)
+  expect(store.skipped).toBe(0)
+  expect(store.snapshots.length).toBeLessThan(5)
+})
+
+test('an early deletion is reported', async () => {
+  const [store] = await month([() => 1], () => 300)
+  const backups = { read: () => store, forget: (expired: readonly Snapshot[]) => store.forget(expired) }
+  expect(await pruneToDiskBudget(backups, [], () => ({ totalBytes: DISK, freeBytes: 500 }))).toBe(false)
+  expect(await pruneToDiskBudget(backups, [], () => ({ totalBytes: 200, freeBytes: 100 }))).toBe(true)
 })
 
 test('while other files fill the disk, backups are skipped, and a small store keeps its old snapshots', async () => {

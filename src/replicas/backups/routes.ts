@@ -18,7 +18,7 @@ export const BACKUP_ROUTES = {
     response: async () =>
       z.object({
         snapshots: z.array(Snapshot),
-        problems: z.array(Problem.extend({ task: z.string() })),
+        problems: z.array(Problem.extend({ task: z.string(), isTest: z.boolean().optional() })),
         /** The alerts about this application's data, as text. */
         warnings: z.array(z.string().max(4_000)).max(100),
         /** Whether the application has data outside its volumes, which no snapshot contains. */
@@ -37,12 +37,12 @@ export const BACKUP_ROUTES = {
   },
   /**
    * Asks this host to take its snapshots now. With `isPull`, asks it to pull snapshots from other hosts
-   * instead.
+   * instead, and with `isVerify`, to restore its latest snapshots as a test.
    */
   'POST /internal/backups': {
     rights: ['socket', 'cluster'],
     isCommand: true,
-    query: query.extend({ isPull: params.flag }),
+    query: query.extend({ isPull: params.flag, isVerify: params.flag }),
     response: async () => z.object({}),
   },
   /**

@@ -12,6 +12,9 @@ export const DAY_MS = 24 * HOUR_MS
  */
 export const FAILURES_MIN = 3
 export const INTERVAL_MS = 900_000
+export const VERIFY_INTERVAL_MS = 7 * DAY_MS
+/** A volume's first test restore waits this long after its first backup, when the deploy is over. */
+export const FIRST_VERIFY_MS = 600_000
 const RETRY_MS = 60_000
 /** The time of day at which daily tasks run, in milliseconds after midnight UTC. */
 const NIGHT_MS = 3 * HOUR_MS

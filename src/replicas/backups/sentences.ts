@@ -11,7 +11,9 @@ export type BackupAlert = { readonly application: string } & (
   | ({ readonly code: 'backup-late' } & VolumeAlertFields)
   | { readonly code: 'backup-failed'; readonly task: string; readonly problem: string }
   | { readonly code: 'backup-no-room' }
+  | { readonly code: 'backup-history-short' }
   | { readonly code: 'backup-damaged'; readonly problem: string }
+  | { readonly code: 'backup-unrestorable'; readonly volume: string; readonly problem: string }
   | { readonly code: 'backup-missing' }
   | { readonly code: 'backup-in-future'; readonly id: string; readonly atMs: number }
   | { readonly code: 'snapshots-large'; readonly bytes: number }
@@ -67,6 +69,16 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
       say`${node} is skipping the backup of ${application}, because ${NO_ROOM}`,
     next: 'Free some space, or add a large volume to backup.exclude',
   },
+  'backup-history-short': {
+    ...BACKUP_ALERT_DEFAULTS,
+    summary: ({ application, node }) => say`${node} keeps fewer snapshots of ${application} than usual`,
+    description: ({ application, node }) =>
+      say`${node} deleted older snapshots of ${application} early, because they used more than their share of a quarter of the disk`,
+    next: ({ application }) => [
+      'Enlarge the disk, or add a volume that changes a lot to backup.exclude. To see which snapshots are left',
+      shell`muster backup ${application} --list`,
+    ],
+  },
   'backup-damaged': {
     ...BACKUP_ALERT_DEFAULTS,
     summary: ({ application, node }) => say`The backups of ${application} on ${node} are damaged`,
@@ -75,6 +87,18 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     next: ({ application, node }) => [
       say`If the application's data is intact, delete the damaged backups so that ${node} starts over. Run this on that host`,
       shell`muster volumes delete ${application}/backups/restic`,
+    ],
+  },
+  'backup-unrestorable': {
+    ...BACKUP_ALERT_DEFAULTS,
+    subject: ({ application, volume }) => `${application}/${volume}`,
+    summary: ({ application, volume }) =>
+      say`The backup of the volume ${volume} of ${application} cannot be restored`,
+    description: ({ application, volume, node, problem }) =>
+      say`${node} restored the latest snapshot of the volume ${volume} of ${application} as a test, and that failed: ${problem}`,
+    next: ({ application }) => [
+      'Fix the cause while the live data is still there. Then take a new snapshot and test it',
+      shell`muster backup ${application} --verify`,
     ],
   },
   'backup-missing': {

@@ -84,6 +84,43 @@ test('a restore asks for confirmation, uses another copy if one is damaged, and 
   await muster(0, 'backup')
 })
 
+test('the backup host restores a backup as a test, and raises an alert for a corrupt database (V41)', async () => {
+  const alerts = async () => JSON.stringify((await fleet.agent(1).status()).alerts)
+  await muster(0, 'backup')
+  await eventually(
+    () => fleet.muster('wiki', ['status']),
+    ({ output }) => output.includes('not verified'),
+  )
+  await muster(0, 'backup', '--verify')
+  await eventually(
+    () => fleet.muster('wiki', ['status']),
+    ({ output }) => /verified .* ago/.test(output),
+  )
+
+  on(
+    2,
+    `cd data/uploads; sqlite3 old.db 'CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(50000))'; dd if=/dev/urandom of=old.db bs=4096 seek=1 count=3 conv=notrunc 2>&1`,
+  )
+  expect(await muster(1, 'backup', '--verify')).toMatch(
+    `${fleet.tier.ip(1)}: the test restore of DATA_DIR`,
+  )
+  await eventually(alerts, text => /as a test, and that failed.*old\.db/.test(text))
+  await muster(0, 'backup')
+
+  on(2, 'rm data/uploads/old.db')
+  await muster(0, 'backup', '--verify')
+  await eventually(alerts, text => !text.includes('as a test'))
+})
+
+test('an import without the paths in "data" is refused (V38)', async () => {
+  write(2, 'kept')
+  const directory = folderWith({ 'one/uploads/page': 'imported', 'two/page': '' })
+  expect(await muster(1, 'volumes', 'import', 'DATA_DIR', directory, '--yes')).toMatch(
+    /looks for db and uploads[^]*one two/,
+  )
+  expect(pageOn(2)).toBe('kept')
+})
+
 test('an export recovers a single file from a snapshot, and an import replaces the volume (V22)', async () => {
   const directory = folderWith({})
   write(2, 'deleted later')

@@ -178,7 +178,7 @@ export class Application {
   }
 
   /** Returns the application's volume, as `muster status` reports it. */
-  async volume(): Promise<{ host: Host; copyMs?: number }> {
+  async volume(): Promise<{ host: Host; copyMs?: number; verifiedMs?: number }> {
     const [volume] = JSON.parse(
       await Application.entrance.sh(`muster status ${this.name} -o json`),
     ).backups

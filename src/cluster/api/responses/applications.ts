@@ -121,6 +121,7 @@ export const VolumeReport = z
     offsiteMs: integer
       .optional()
       .describe('The copy in `backup.repository` contains all writes made before this time.'),
+    verifiedMs: integer.optional().describe('When a test restore of a snapshot last passed.'),
   })
   .describe('A volume that is in use, and its backups.')
 export type VolumeReport = Infer<typeof VolumeReport>

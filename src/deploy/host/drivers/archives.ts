@@ -2,26 +2,21 @@
  * Reads a volume or a snapshot as an archive, either for an export or for a transfer to another host.
  * No volume is modified.
  */
-import { assert, parseDuration } from '../../../base/tools/index.ts'
-import { buildSecurityOptions, splitCommandLine } from '../../../host/supervisor/index.ts'
+import { assert } from '../../../base/tools/index.ts'
 import {
   type AppDirectory,
   type Archive,
   copyFiles,
   dumpWithPrivateServer,
   dumpRunningServer,
-  envOf,
   createArchiveSource,
   supportsSqlDump,
   measureDirectoryUsage,
   packFiles,
   packLiveFiles,
-  type PrivateServer,
   type Source,
   withContainerPaused,
-  addExecToServerCommand,
 } from '../../../host/volumes/index.ts'
-import type { Engine } from '../../../host/volumes/schema.ts'
 import {
   type ApplicationStorage,
   findRunningDatabaseContainer,
@@ -30,8 +25,13 @@ import {
   readSavedApplication,
   findDatabaseServer,
 } from '../../../replicas/applications/index.ts'
-import { applicationPaths, type ReleasedService } from '../../../replicas/applications/schema.ts'
-import { readDump, type Repository, restoreFiles } from '../../../replicas/backups/index.ts'
+import { applicationPaths } from '../../../replicas/applications/schema.ts'
+import {
+  readDump,
+  type Repository,
+  restoreFiles,
+  toPrivateServer,
+} from '../../../replicas/backups/index.ts'
 import type { RequestFor, SnapshotCopy } from '../../protocol/operations.ts'
 import { Disk } from './disk.ts'
 
@@ -86,36 +86,6 @@ export function createSnapshotSource(stores: StorageWithRepository, snapshot: Sn
           signal,
         )
       : copySnapshot(stores, snapshot, staged.files, signal)
-}
-
-export function toPrivateServer(
-  application: string,
-  service: ReleasedService,
-  engine: Engine,
-): PrivateServer {
-  const {
-    image = '',
-    command,
-    entrypoint,
-    user,
-    volumes = [],
-    port,
-    ready,
-    no_new_privileges,
-  } = service
-  return {
-    image,
-    engine,
-    command: command === undefined ? undefined : addExecToServerCommand(splitCommandLine(command)),
-    entrypoint:
-      entrypoint === undefined ? undefined : addExecToServerCommand(splitCommandLine(entrypoint)),
-    user: user === undefined ? undefined : String(user),
-    env: envOf(service),
-    volumes,
-    port: typeof port === 'number' ? port : undefined,
-    readyTimeoutMs: ready?.timeout === undefined ? undefined : parseDuration(String(ready.timeout)),
-    security: buildSecurityOptions({ application, no_new_privileges }),
-  }
 }
 
 async function openVolumeForExport(

@@ -9,6 +9,8 @@ import type { FileLock } from '../../../base/tools/index.ts'
 import { toShortName } from '../../../cluster/tags/tags.ts'
 import {
   createArchiveSource,
+  DATA_DIR,
+  listAppendOnlyFiles,
   createVolumeCopySource,
   createWrittenFilesSource,
   isDatabaseServerMount,
@@ -31,14 +33,10 @@ import type { Release } from '../../../replicas/applications/schema.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { RequestFor, ResponseFor } from '../../protocol/operations.ts'
 import { decompressPiece, LAST_PIECE, type ArchiveChunk, toPieces } from '../../protocol/pieces.ts'
-import {
-  createSnapshotSource,
-  openArchive,
-  toPrivateServer,
-  type StorageWithRepository,
-} from './archives.ts'
+import { createSnapshotSource, openArchive, type StorageWithRepository } from './archives.ts'
 import { Disk } from './disk.ts'
 import { readWrittenFiles } from './set-aside.ts'
+import { toPrivateServer } from '../../../replicas/backups/index.ts'
 
 interface Work {
   readonly signal: AbortSignal
@@ -147,12 +145,17 @@ export class Transfers {
   async beginWrite({ volume, format, importFor }: RequestFor<'beginWrite'>, work: Work): Promise<void> {
     await this.#endStreams()
     await this.#takeLock(work)
-    const owner = importFor && (await this.#resolveImportUser(volume, this.#readRelease(importFor)))
+    const release = importFor === undefined ? undefined : this.#readRelease(importFor)
+    const owner = release && (await this.#resolveImportUser(volume, release))
     const stream = new PassThrough().on('error', () => undefined)
     const stop = new AbortController()
     const staged = this.#stage(
       volume,
-      createArchiveSource({ format, chunks: stream }, owner),
+      createArchiveSource(
+        { format, chunks: stream },
+        owner,
+        release && listExpectedPaths(volume, release),
+      ),
       stop.signal,
     )
     staged.catch(() => undefined) // the next call to `write` reports the error
@@ -336,4 +339,15 @@ export class Transfers {
   #readRelease(id: string): Release {
     return readRelease(this.#stores.stateDir, this.#stores.application, id)
   }
+}
+
+/** Returns the paths in a volume at which the release's services look for their data, if they are known. */
+function listExpectedPaths(volume: string, release: Release): string[] {
+  const server = findDatabaseServer(volume, release)?.service
+  if (volume !== DATA_DIR) return server ? listAppendOnlyFiles(server) : []
+  const users = (release.volumes ?? []).flatMap(({ name, users: all }) => (name === volume ? all : []))
+  // A service with `data: true` chooses its paths by itself.
+  return users.some(({ paths }) => paths.length === 0)
+    ? []
+    : [...new Set(users.flatMap(({ paths }) => paths))]
 }

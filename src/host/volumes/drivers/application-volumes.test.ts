@@ -143,6 +143,45 @@ test('imported files belong to the user that processes run as, and lose their se
   expect(sh('stat -c "%a %U" data data/shell')).toBe(`2700 ${USER}\n755 ${USER}`)
 })
 
+test.for([
+  ['at the top', ['shop.db', 'other'], { 'shop.db': 'x', other: 'x' }],
+  [
+    'in a top directory',
+    ['site/shop.db', 'site/site/a', 'site/.env'],
+    { 'shop.db': 'x', site: 'directory', 'site/a': 'x', '.env': 'x' },
+  ],
+  [
+    'in a top directory from macOS',
+    ['._site', 'site/uploads/a'],
+    { '._site': 'x', uploads: 'directory', 'uploads/a': 'x' },
+  ],
+] as const)(
+  'an import whose data is %s puts it where the application looks (V38)',
+  async ([, names, tree]) => {
+    const { root, replace } = await makeHost()
+    const chunks = chunksOf(buildTar(names.map(name => ({ name, text: 'x' }))))
+    await replace(createArchiveSource({ format: 'tar', chunks }, undefined, ['shop.db', 'uploads']))
+    expect(readTree(`${root}/data`)).toEqual(tree)
+  },
+)
+
+test.for([
+  [['dump.rdb'], 'dump.rdb'],
+  [['one/shop.db', 'two/shop.db'], 'one two'],
+] as const)(
+  'an import of %j is refused, because the application would start empty (V38)',
+  async ([names, found]) => {
+    const { root, replace } = await makeHost()
+    const before = readTree(`${root}/data`)
+    const chunks = chunksOf(buildTar(names.map(name => ({ name, text: 'x' }))))
+    const source = createArchiveSource({ format: 'tar', chunks }, undefined, ['shop.db', 'uploads'])
+    await expect(replace(source)).rejects.toThrow(
+      new RegExp(`looks for shop.db and uploads[^]*${found}`),
+    )
+    expect(readTree(`${root}/data`)).toEqual(before)
+  },
+)
+
 test("a bind mount's contents can only be replaced while it is empty (V17)", async () => {
   const { root, sh, volumes, replacement, commit, replace } = await makeHost()
   const mounted = `${root}/mounted`

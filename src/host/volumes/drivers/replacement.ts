@@ -303,7 +303,7 @@ function buildSwapDirectories(path: string) {
  * Makes an empty directory writable for any user, so that a database image can initialize it regardless
  * of the user that it runs as. The images restrict the permissions again themselves.
  */
-async function prepareForDatabaseInit(
+export async function prepareForDatabaseInit(
   directory: AppDirectory,
   user: string | undefined,
   livePath: string,

@@ -30,7 +30,15 @@ import {
 import type { Release, Volume } from '../../applications/schema.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
 import { originalIdOf, shortIdOf } from '../listing.ts'
-import { DAY_MS, FAILURES_MIN, INTERVAL_MS, isTaskDue, isBackupLate, SKEW_MS_MAX } from '../rules.ts'
+import {
+  DAY_MS,
+  FAILURES_MIN,
+  FIRST_VERIFY_MS,
+  INTERVAL_MS,
+  isTaskDue,
+  isBackupLate,
+  SKEW_MS_MAX,
+} from '../rules.ts'
 import { type BackupSettings, CopyTimes, type Snapshot } from '../schema.ts'
 import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
 import { DataWatch } from './data-watch.ts'
@@ -38,7 +46,8 @@ import { readPiece, derivePullToken } from './pull.ts'
 import { readModifiedMs, Repository } from './repository.ts'
 import { listSnapshots } from './restic.ts'
 import { TaskRun } from './task-run.ts'
-import { type CopyKind, type Task, type TaskDeps, Tasks } from './tasks.ts'
+import { type Task, type TaskDeps, Tasks } from './tasks.ts'
+import { EARLY_DELETION } from '../retention.ts'
 
 interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'storage'> {
   readonly stateDir: string
@@ -91,13 +100,15 @@ const STARTUP_DELAY_MS = 60_000
  */
 const COPY_INTERVAL_MS_MIN = 10_000
 const LATE_AFTER_START_MS = 600_000
+/** After an early deletion, it takes this long until all hourly snapshots exist again. */
+const SHORT_HISTORY_ALERT_MS = 3 * DAY_MS
 
 export class Backups {
   readonly #deps: BackupsDeps
   readonly #entries = new Map<string, Entry>()
   /**
    * Maps `APPLICATION/IP/KIND` to the time at which each volume of the host at `IP` was last copied.
-   * `KIND` is `snapshot`, `pull` or `upload`. Don't trust these times, because any member can forge
+   * `KIND` is `snapshot`, `pull`, `upload` or, for the last test restore that passed, `verify`. Don't trust these times, because any member can forge
    * them.
    */
   readonly #times: Table<Record<string, number>>
@@ -136,14 +147,14 @@ export class Backups {
 
   /**
    * Requests an immediate backup of an application. With `isPull`, requests a pull of the other host's
-   * snapshots instead.
+   * snapshots instead, and with `isVerify`, a test restore.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  requestBackup(application: string, isPull = false): void {
+  requestBackup(application: string, isPull = false, isVerify = false): void {
     const { tasks, wanted, watch } = this.#requireEntry(application)
-    if (!isPull) watch.requestInspection()
-    for (const { kind, name } of tasks)
-      if (kind !== 'check' && isPull === (kind === 'pull')) wanted.add(name)
+    const kinds = isVerify ? ['verify'] : isPull ? ['pull'] : ['snapshot', 'upload']
+    if (kinds.includes('snapshot')) watch.requestInspection()
+    for (const { kind, name } of tasks) if (kinds.includes(kind)) wanted.add(name)
     this.#pass()
   }
 
@@ -156,8 +167,8 @@ export class Backups {
     const { repository, storage, watch, wanted } = entry
     const { runs } = repository.catalog
     const { name: node, ip } = this.#deps.serf.local()
-    const problems = entry.tasks.flatMap(({ name: task }) =>
-      runs[task]?.problem ? { ...runs[task].problem, task } : [],
+    const problems = entry.tasks.flatMap(({ name: task, kind }) =>
+      runs[task]?.problem ? { ...runs[task].problem, task, isTest: kind === 'verify' } : [],
     )
     const warnings = [...watch.alerts(), ...this.#listTamperingAlerts(entry)].map(alert =>
       alertText(renderAlertTexts(findAlertType(alert), { ...alert, node })),
@@ -232,6 +243,7 @@ export class Backups {
         snapshotMs: this.#findLastCopyMs(application, volume, 'snapshot'),
         copyMs: this.#findLastCopyMs(application, volume, 'pull'),
         offsiteMs: this.#findLastCopyMs(application, volume, 'upload'),
+        verifiedMs: this.#findLastCopyMs(application, volume, 'verify'),
       })),
     )
   }
@@ -254,12 +266,23 @@ export class Backups {
     for (const { name: task, kind, volume } of tasks) {
       const { problem, failures = 0 } = catalog.runs[task] ?? {}
       if (problem === undefined || (kind === 'pull' && !this.#findLiveNode(volume?.ip))) continue
-      if (problem.kind === 'no-room') yield { code: 'backup-no-room', application }
+      if (kind === 'verify') {
+        if (problem.kind !== 'no-room')
+          yield {
+            code: 'backup-unrestorable',
+            application,
+            volume: volume?.name ?? '',
+            problem: problem.text,
+          }
+      } else if (problem.kind === 'no-room') yield { code: 'backup-no-room', application }
       else if (problem.kind === 'damaged')
         yield { code: 'backup-damaged', application, problem: problem.text }
       else if (failures >= FAILURES_MIN)
         yield { code: 'backup-failed', application, task, problem: problem.text }
     }
+    const shortenedAtMs = catalog.runs[EARLY_DELETION]?.startMs ?? 0
+    if (Math.abs(this.#deps.clock.wallMs() - shortenedAtMs) < SHORT_HISTORY_ALERT_MS)
+      yield { code: 'backup-history-short', application }
   }
 
   *#listLateBackupAlerts({ repository, tasks, settings, sinceMs }: Entry): Generator<BackupAlert> {
@@ -267,7 +290,7 @@ export class Backups {
     const { application, catalog } = repository
     if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
     for (const { kind, name, volume, intervalMs, untilMs } of tasks) {
-      if (volume === undefined || kind === 'pull') continue
+      if (volume === undefined || kind === 'pull' || kind === 'verify') continue
       const copies = [{ place: kind === 'upload' ? 'backup.repository' : volume.host, atMs: untilMs() }]
       if (kind === 'snapshot' && settings?.copyHost)
         copies.push({
@@ -311,11 +334,11 @@ export class Backups {
     const { applications, clock, log } = this.#deps
     this.#refreshEntries()
     this.#startNextVolumeInspection()
-    // Don't take snapshots during a deploy, because the deploy may run a migration or stop the
-    // database.
+    // Don't take or test snapshots during a deploy, because the deploy may run a migration, or stop or
+    // replace the database.
     const mayRun = (entry: Entry, { kind }: Task) =>
       !entry.repository.hasLockWaiter &&
-      (kind !== 'snapshot' ||
+      ((kind !== 'snapshot' && kind !== 'verify') ||
         (this.#entries.get(entry.repository.application) === entry &&
           !applications.reportOf(entry.repository.application).lease))
     const running = [...this.#running.values()]
@@ -383,7 +406,16 @@ export class Backups {
     const last = catalog.runs[name]
     const nowMs = this.#deps.clock.wallMs()
     if (kind === 'pull' && !this.#findLiveNode(volume?.ip)) return false
-    if (volume === undefined || last?.failures) return isTaskDue(last, intervalMs, nowMs)
+    if (kind === 'verify' && !last?.failures && !untilMs())
+      return catalog.snapshots.some(
+        ({ volume: other, ip, generation, storedMs }) =>
+          other === volume?.name &&
+          ip === volume.ip &&
+          generation === volume.generation &&
+          storedMs + FIRST_VERIFY_MS <= nowMs,
+      )
+    if (volume === undefined || kind === 'verify' || last?.failures)
+      return isTaskDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
         ? !untilMs()
@@ -501,7 +533,7 @@ export class Backups {
     return entry
   }
 
-  #findLastCopyMs(application: string, { name, ip }: Volume, kind: CopyKind): number | undefined {
+  #findLastCopyMs(application: string, { name, ip }: Volume, kind: Task['kind']): number | undefined {
     const times = this.#times.get(`${application}/${ip}/${kind}`)?.value ?? {}
     return Object.hasOwn(times, name) ? times[name] : undefined
   }

@@ -2,6 +2,8 @@
  * Runs an unmodified restic, version 0.14 or later. Passwords and keys are passed in environment
  * variables, because any user on the host can read a command line.
  */
+import { PassThrough } from 'node:stream'
+import { text } from 'node:stream/consumers'
 import * as z from 'zod'
 import {
   FORMAT,
@@ -36,6 +38,8 @@ export const LOW_PRIORITY = [
 export const UNSHARED = ['unshare', '--mount', '--pid', '--fork', '--kill-child']
 
 const COMMAND_TIMEOUT_MS = 60_000
+/** A short command is given up after this many retries. restic 0.18 would retry a wrong key for 15 minutes. */
+const RETRIES_MAX = 4
 const SnapshotListing = z.array(
   z.object({
     id: z.string(),
@@ -177,13 +181,28 @@ async function runWithTimeout(
   signal: AbortSignal,
 ): Promise<string> {
   const timeout = AbortSignal.timeout(COMMAND_TIMEOUT_MS)
-  return await runRestic(location, [...RESTIC, ...args], {
-    signal: AbortSignal.any([signal, timeout]),
-  }).catch(failure => {
-    throw timeout.aborted
-      ? new ProgramError('the repository did not respond in time', null, [])
-      : failure
-  })
+  const refused = new AbortController()
+  const reasons: string[] = []
+  const onLine = (line: string) => {
+    const [, reason] = /returned error, retrying after \S+: (.*)/.exec(line) ?? []
+    if (reason !== undefined && reasons.push(reason) >= RETRIES_MAX) refused.abort()
+  }
+  const output = new PassThrough()
+  const printed = text(output)
+  try {
+    await runRestic(location, [...RESTIC, ...args], {
+      signal: AbortSignal.any([signal, timeout, refused.signal]),
+      onLine,
+      output,
+    })
+  } catch (failure) {
+    if (!timeout.aborted && !refused.signal.aborted) throw failure
+    const problem = reasons.length > 0 ? `keeps failing: ${reasons.at(-1)}` : 'did not respond in time'
+    rethrowSanitized(new ProgramError(`the repository ${problem}`, null, []), location)
+  } finally {
+    output.end()
+  }
+  return await printed
 }
 
 function buildResticEnv({ repository, password }: Location) {
@@ -202,9 +221,9 @@ function rethrowSanitized(failure: unknown, { password, env }: Location): never 
       line.trim().replace(/.*`unlock` command.*/, 'Muster removes a lock once it is 30 minutes old'),
     )
     .filter(line => line !== '' && !/^\S+$|retrying after/.test(line))
-  const text = hideKnownSecrets([...new Set(lines)].slice(-4).join('; '), [
+  const message = hideKnownSecrets([...new Set(lines)].slice(-4).join('; '), [
     password,
     ...Object.values(env ?? {}),
   ])
-  throw new ProgramError(text.replace(/\/\/\S+@/g, '//') || 'restic failed', failure.status, [])
+  throw new ProgramError(message.replace(/\/\/\S+@/g, '//') || 'restic failed', failure.status, [])
 }

@@ -43,17 +43,29 @@ export function readDump(location: Location, id: string, signal: AbortSignal): A
 /**
  * Restores a snapshot into the empty directory `files`. The caller must hold the repository's lock.
  * @param offsite The location of `backup.repository`, if the snapshot should be fetched from there.
+ * @param priority A command prefix for restic, such as `LOW_PRIORITY`.
  * @throws `ProgramError` if the restore fails.
  */
 export async function restoreFiles(
   { repository, volumes }: { readonly repository: Repository; readonly volumes: Volumes },
-  { id, offsite }: { readonly id: string; readonly offsite?: Location | undefined },
+  {
+    id,
+    offsite,
+    priority = [],
+  }: { id: string; offsite?: Location | undefined; priority?: readonly string[] },
   files: AppDirectory,
   signal: AbortSignal,
 ): Promise<void> {
   await using fetched = offsite && (await fetchSnapshot(repository, offsite, id, signal))
   await using target = await volumes.snapshots.createTemporaryDirectory()
-  const restore = [...RESTIC, 'restore', '--no-lock', '--target=/tmp', fetched ? 'latest' : id]
+  const restore = [
+    ...priority,
+    ...RESTIC,
+    'restore',
+    '--no-lock',
+    '--target=/tmp',
+    fetched ? 'latest' : id,
+  ]
   await runResticConfined(fetched?.location ?? repository.location, restore, {
     temporary: target.directory,
     write: { '/tmp/files': files },

@@ -6,6 +6,7 @@ import { statfsSync } from 'node:fs'
 import { type Clock, messageOf, poll, Scope, shorten, toOneLine } from '../../../base/tools/index.ts'
 import {
   type Disk,
+  EARLY_DELETION,
   findExpiredSnapshots,
   computeMinFreeBytes,
   type Store,
@@ -78,7 +79,7 @@ export class TaskRun {
         last,
         signal,
         extendTimeout: expect,
-        withDiskLimit: work => this.#withDiskLimit(work),
+        withDiskLimit: (work, bytesMin) => this.#withDiskLimit(work, bytesMin),
       })
     } catch (failure) {
       const kind =
@@ -109,15 +110,14 @@ export class TaskRun {
    * Runs `work`, and aborts it with `NoRoomError` if it uses too much of the free disk space. The disk
    * has to be monitored because a snapshot's size isn't known in advance.
    */
-  async #withDiskLimit(work: (signal: AbortSignal) => Promise<void>): Promise<void> {
+  async #withDiskLimit(work: (signal: AbortSignal) => Promise<void>, bytesMin = 0): Promise<void> {
     await this.#applyRetention()
     const freeBytesMin = computeMinFreeBytes(this.#readDiskSpace())
     const full = new AbortController()
     const abortIfFull = async () => {
       if (this.#readDiskSpace().freeBytes < freeBytesMin) full.abort(new NoRoomError(NO_ROOM))
     }
-    await abortIfFull()
-    full.signal.throwIfAborted()
+    if (this.#readDiskSpace().freeBytes - bytesMin < freeBytesMin) throw new NoRoomError(NO_ROOM)
     try {
       await using scope = new Scope()
       scope.run(signal =>
@@ -146,7 +146,9 @@ export class TaskRun {
       read: () => getSizeAndSnapshots(repository),
       forget: (all: readonly Snapshot[]) => this.#forget(all),
     }
-    await pruneToDiskBudget(own, others, this.#readDiskSpace().totalBytes)
+    const startMs = Math.floor(this.#clock.wallMs())
+    if (await pruneToDiskBudget(own, others, () => this.#readDiskSpace()))
+      repository.catalog.runs[EARLY_DELETION] = { startMs, durationMs: 0, failures: 0 }
   }
 
   #forget(snapshots: readonly Snapshot[]): Promise<void> {

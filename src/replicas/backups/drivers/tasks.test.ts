@@ -5,13 +5,15 @@
 import { execFileSync, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { readFileSync, rmSync } from 'node:fs'
-import { connect } from 'node:net'
+import { createServer } from 'node:http'
+import { type AddressInfo, connect } from 'node:net'
 import { expect, onTestFinished, test, vi } from 'vitest'
 import { eventually, until } from '../../../../test/harness/wait.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { run, Scope, silentLog, systemClock } from '../../../base/tools/index.ts'
 import { AppDirectory, Volumes } from '../../../host/volumes/index.ts'
 import { mergeSnapshotCopies } from '../listing.ts'
+import { EARLY_DELETION } from '../retention.ts'
 import { DAY_MS } from '../rules.ts'
 import { Backups } from './backups.ts'
 import { pullSnapshot, readPiece } from './pull.ts'
@@ -249,3 +251,79 @@ function readListeningPorts(): number[] {
   const rows = readFileSync('/proc/self/net/tcp', 'utf8').matchAll(/:(\w{4}) 0{8}:0000 0A/g)
   return [...rows].map(([, port = '']) => Number.parseInt(port, 16))
 }
+
+test('deleting snapshots early raises an alert for three days (S63)', async () => {
+  const { stateDir, repository, runTask } = await host()
+  await runTask()
+  for (const [days, alerts] of [
+    [2, ['backup-history-short']],
+    [4, []],
+  ] as const) {
+    repository.catalog.runs[EARLY_DELETION] = {
+      startMs: Date.now() - days * DAY_MS,
+      durationMs: 0,
+      failures: 0,
+    }
+    await repository.saveCatalog()
+    expect(await readAlerts(stateDir)).toEqual(alerts)
+  }
+})
+
+test('a repository that keeps refusing is reported with its reason, and not as a timeout (C6)', async () => {
+  const { bucket } = await host(true)
+  const config = readFileSync(`${bucket.repository}/config`)
+  await using server = createServer((request, response) =>
+    request.url === '/config'
+      ? response.setHeader('content-length', config.length).end(config)
+      : response.writeHead(503).end(),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const repository = `rest:http://127.0.0.1:${(server.address() as AddressInfo).port}/`
+  await expect(listSnapshots({ ...bucket, repository }, 'wiki', signal)).rejects.toThrow(
+    /keeps failing: .*503/,
+  )
+})
+
+const TEST_RESTORE = 'test restore of DATA_DIR from a'
+const DATABASE = `sqlite3 data/shop.db "CREATE TABLE orders (text); CREATE INDEX texts ON orders (text);
+  WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n LIMIT 2000) INSERT INTO orders SELECT hex(randomblob(20)) FROM n"`
+
+test('a test restore of healthy data raises no alert, and leaves nothing behind (V41)', async () => {
+  const { stateDir, repository, sh, runTask } = await host()
+  sh(DATABASE)
+  // This database is healthy, but only its application has the collation.
+  sh(
+    `sqlite3 data/app.db "CREATE TABLE t (a COLLATE NOCASE); CREATE INDEX i ON t (a); INSERT INTO t VALUES ('x');" '.dbconfig defensive off' "PRAGMA writable_schema = 1; UPDATE sqlite_master SET sql = replace(sql, 'NOCASE', 'own')"`,
+  )
+  await runTask()
+  expect(await runTask(TEST_RESTORE)).toBeUndefined()
+  expect(Number(repository.catalog.runs[TEST_RESTORE]?.digest)).toBeGreaterThan(0)
+  expect(await readAlerts(stateDir)).toEqual([])
+  expect(sh('ls volumes/temporary')).toBe('')
+})
+
+test.for([
+  [
+    'a corrupt SQLite file',
+    'dd if=/dev/zero of=data/shop.db bs=4096 seek=9 count=2 conv=notrunc 2>&1',
+    ':',
+    /SQLite database is damaged.*shop.db/,
+  ],
+  ['a damaged repository', ':', 'find backups/restic/data -type f -exec shred -x -n 1 {} +', /./],
+] as const)('a test restore finds %s (V41)', async ([, beforeBackup, afterBackup, text]) => {
+  const { sh, runTask } = await host()
+  sh(`${DATABASE}; ${beforeBackup}`)
+  expect(await runTask()).toBeUndefined()
+  sh(afterBackup)
+  expect(await runTask(TEST_RESTORE)).toMatchObject({
+    kind: 'failed',
+    text: expect.stringMatching(text),
+  })
+})
+
+test('a test restore is skipped if the volume would not fit (V41)', async () => {
+  const { repository, runTask } = await host()
+  await runTask()
+  for (const snapshot of repository.catalog.snapshots) snapshot.bytes = 2 ** 50
+  expect(await runTask(TEST_RESTORE)).toMatchObject({ kind: 'no-room' })
+})

@@ -16,6 +16,7 @@ import {
   isBackedUp,
   isBackupLate,
   findLatestBackup,
+  VERIFY_INTERVAL_MS,
 } from '../rules.ts'
 import type { BackupSettings, Location, Run } from '../schema.ts'
 import { Offsite } from './offsite.ts'
@@ -23,6 +24,7 @@ import { pullSnapshot, derivePullToken } from './pull.ts'
 import type { Repository } from './repository.ts'
 import { LOW_PRIORITY, RESTIC } from './restic.ts'
 import { scanVolume, takeSnapshot } from './snapshot.ts'
+import { verifySnapshot } from './verify.ts'
 
 export interface TaskDeps {
   readonly clock: Clock
@@ -41,14 +43,15 @@ export interface TaskDeps {
 export type CopyKind = 'snapshot' | 'pull' | 'upload'
 
 export interface Task {
-  readonly kind: CopyKind | 'check'
+  /** `check` looks for damage in a repository, and `verify` restores a volume's snapshot as a test. */
+  readonly kind: CopyKind | 'check' | 'verify'
   /** The task's display name, which is also its key in the catalog. */
   readonly name: string
   readonly volume?: Volume
   readonly intervalMs: number
   /**
    * Returns the time up to which the task's latest copy includes all writes, or undefined if there is
-   * no copy.
+   * no copy. For `verify`, returns the time at which the test last passed.
    */
   readonly untilMs: () => number | undefined
   /**
@@ -63,8 +66,14 @@ export interface RunContext {
   readonly signal: AbortSignal
   /** Restarts the task's timeout, allowing enough time to process `bytes` bytes. */
   readonly extendTimeout: (bytes: number) => void
-  /** Runs work that uses disk space, and aborts the work if it exceeds the disk limits for backups. */
-  readonly withDiskLimit: (work: (signal: AbortSignal) => Promise<void>) => Promise<void>
+  /**
+   * Runs work that uses disk space, and aborts the work if it exceeds the disk limits for backups.
+   * @param bytesMin The work isn't begun unless this much space may be used.
+   */
+  readonly withDiskLimit: (
+    work: (signal: AbortSignal) => Promise<void>,
+    bytesMin?: number,
+  ) => Promise<void>
 }
 
 /** Thrown when `restic check` finds that a repository is damaged. */
@@ -117,6 +126,13 @@ export class Tasks {
         )?.untilMs
       return { ...task, untilMs }
     }
+    // A backup host tests its own copies. A database is tested next to its data instead, because only that
+    // host has the server's image and files.
+    const testedVolumes = volumes.filter(({ ip = '', users }) => {
+      const isDatabase = users.some(user => user.isDatabase)
+      if (ip === this.#deps.ip) return isDatabase || settings.copyHost === undefined
+      return !isDatabase && sources[ip] !== undefined
+    })
     const daily = { kind: 'check', intervalMs: DAY_MS, untilMs: () => undefined } as const
     return [
       ...localVolumes.map(volume =>
@@ -127,6 +143,7 @@ export class Tasks {
         return password ? copy('pull', volume, context => this.#pull(volume, password, context)) : []
       }),
       ...(offsite ? localVolumes.map(volume => upload(volume, offsite)) : []),
+      ...testedVolumes.map(volume => this.#buildTestRestore(volume)),
       { ...daily, name: 'check', run: context => this.#checkLocalRepository(context) },
       ...(offsite && localVolumes.length > 0
         ? [
@@ -138,6 +155,25 @@ export class Tasks {
           ]
         : []),
     ]
+  }
+
+  #buildTestRestore(volume: Volume): Task {
+    const { clock, storage } = this.#deps
+    const repository = this.#repository
+    const name = `test restore of ${volume.name} from ${volume.host}`
+    const run = async ({ last, extendTimeout, withDiskLimit }: RunContext) => {
+      const snapshot = this.#findLatestBackup(volume)
+      if (snapshot === undefined) return last?.digest
+      extendTimeout(snapshot.bytes)
+      const stores = { repository, volumes: storage.volumes }
+      await withDiskLimit(
+        signal => verifySnapshot(stores, snapshot, this.#release, signal),
+        snapshot.bytes,
+      )
+      return String(Math.floor(clock.wallMs()))
+    }
+    const untilMs = () => Number(repository.catalog.runs[name]?.digest) || undefined
+    return { kind: 'verify', name, volume, intervalMs: VERIFY_INTERVAL_MS, untilMs, run }
   }
 
   async #snapshot(
