@@ -25,7 +25,12 @@ type Consent = { token: string }
 type VolumeConsent<Fields = object> = VolumeOnHost & Consent & Fields
 type Writer<Fields> = { host: string; replica: string } & Fields
 type Written = Writer<{ paths: readonly WrittenPath[] }>
-type WrittenWithAdvice = Written & Consent & { advice: DataAdvice | undefined }
+type WrittenWithAdvice = Written &
+  Consent & {
+    advice: DataAdvice | undefined
+    /** The application's existing volumes. */
+    volumes: Names
+  }
 type Carried = { carryOver?: CarryOverArguments }
 
 const OBSTACLES: Record<ReplaceBlocker, string> = {
@@ -152,7 +157,7 @@ export const DATA_REFUSALS = {
       `To start WITHOUT that data, ${consentText(fields)}`,
     ].join('\n'),
   'nothing-to-restore': ({ problem }: { problem: string | undefined }, wording: Wording) =>
-    `${problem ? `${unreadableRepositoryText(problem)}\n` : ''}none of the reachable snapshots matches these options. ${listSnapshotsHint(wording)}`,
+    `${problem ? `${unreadableRepositoryText(problem)}\n` : ''}none of the snapshots on the host with the data, or else on its backup host, matches these options. You can name any other snapshot with --snapshot. ${listSnapshotsHint(wording)}`,
   'snapshot-unknown': (
     fields: { id: string; isAmbiguous: boolean; problem: string | undefined },
     wording: Wording,
@@ -245,7 +250,7 @@ export const DATA_REFUSALS = {
     ].join('\n')
   },
   'database-restarts': (restart: Consent & { services: Names; stopsAll: boolean }) =>
-    `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. The restart loses no data. To allow it, ${consentText(restart)}`,
+    `this release restarts or stops the database ${joinNames(restart.services)}, so ${restart.stopsAll ? 'the whole application is down while its data is copied and checked' : 'its clients fail until it is back'}. To allow it, ${consentText(restart)}`,
   'written-files': (written: WrittenWithAdvice, wording: Wording) =>
     [
       `${writtenPathsSentence(written)}, outside the application's volumes`,
@@ -350,7 +355,7 @@ function replacedSymlinkText(written: Written): string {
 }
 
 function adviceText(
-  { replica, host, token, advice }: WrittenWithAdvice,
+  { replica, host, token, advice, volumes }: WrittenWithAdvice,
   { fileOption }: Wording,
 ): string[] {
   if (advice === undefined) return []
@@ -375,11 +380,20 @@ function adviceText(
       replica === PROCESSES
         ? { volume: DATA_DIR, setting: 'data: true', directory: '$DATA_DIR' }
         : { volume: 'data', setting: 'volumes: [data:/data]', directory: '/data' }
+    const written = posix.dirname(`../written${firstLoose}`)
+    // An import replaces the whole volume, so the volume's files have to be part of it.
+    const merging = volumes.includes(volume)
+      ? [
+          `  ${shell`muster volumes export ${volume} ../merged`}${fileOption}`,
+          `  ${shell`cp -Rpn ${`${written}/.`} ../merged`}`,
+        ]
+      : []
     lines.push(
       `No volume can keep ${joinNames(loose.map(printable))} at that path. FIRST change the application's code or configuration so that it stores these files in ${directory}, and make sure that ${service} has "${setting}". Otherwise the application won't find its data after the move. Then copy the files into the volume:`,
       `  ${shell`muster deploy --remove --accept ${token}`}${fileOption}`,
       `  ${shell`muster volumes export ${toWrittenFilesVolumeName(replica)} ../written`}${fileOption}`,
-      `  ${shell`muster volumes import ${volume} ${posix.dirname(`../written${firstLoose}`)}`}${fileOption}`,
+      ...merging,
+      `  ${shell`muster volumes import ${volume} ${merging.length > 0 ? '../merged' : written}`}${fileOption}`,
     )
   }
   return [

@@ -8,6 +8,7 @@ import { toFullName, toShortName } from '../../cluster/tags/tags.ts'
 import {
   DATA_DIR,
   detectDataMounts,
+  isDatabaseName,
   isDatabaseServerMount,
   isWithin,
   normalizePath,
@@ -23,7 +24,12 @@ import {
   type VolumeUse,
 } from '../../replicas/applications/index.ts'
 import type { WrittenFiles } from '../../replicas/applications/schema.ts'
-import { buildVolumeConsent, isConsentGiven, computeConsentToken } from './consent.ts'
+import {
+  buildVolumeConsent,
+  type ConsentContext,
+  isConsentGiven,
+  computeConsentToken,
+} from './consent.ts'
 import type { Facts, Intent, Member } from './facts.ts'
 import type { Note } from './sentences.ts'
 import { type Site, buildSite } from './site.ts'
@@ -87,7 +93,7 @@ export function* checkWrittenFiles(
     for (const { replica, paths, problem } of member.agent.written) {
       if (!stopsAll && !willReplaceReplica(site, target, member, replica)) continue
       const host = member.label
-      const token = computeConsentToken(site, 'written-files', host, replica)
+      const token = computeWrittenFilesToken(site, host, replica, paths)
       // A restore must never be blocked by this check, and the files are saved in a snapshot anyway.
       const setsAside =
         isConsentGiven(site, token) ||
@@ -124,7 +130,15 @@ export function* checkWrittenFiles(
           intent.kind === 'deploy'
             ? suggestDataSettings(application.services, listRunningServices(member), replica, others)
             : undefined
-        yield { code: 'written-files', host, replica, paths: others, advice, token }
+        yield {
+          code: 'written-files',
+          host,
+          replica,
+          paths: others,
+          advice,
+          token,
+          volumes: listVolumeNames(site),
+        }
       }
       if (aside.length > 0) yield { code: 'written-files-aside', host, replica, paths: aside }
     }
@@ -140,7 +154,7 @@ export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
     member.agent.written.flatMap(({ replica, paths, problem }): Note[] => {
       const host = member.label
       if (problem !== undefined) return [{ code: 'written-files-unchecked', host, replica, problem }]
-      const token = computeConsentToken(site, 'written-files', host, replica)
+      const token = computeWrittenFilesToken(site, host, replica, paths)
       const unlinked =
         replica === PROCESSES ? paths.filter(({ path }) => isLinkedIntoDataDir(site, path)) : []
       const others = paths.filter(path => !unlinked.includes(path))
@@ -152,11 +166,37 @@ export function findDataWithoutBackup(intent: Intent, facts: Facts): Note[] {
       )
       const notes = [
         { code: 'link-replaced-found', host, replica, paths: unlinked },
-        { code: 'written-files-found', host, replica, paths: others, advice, token },
+        {
+          code: 'written-files-found',
+          host,
+          replica,
+          paths: others,
+          advice,
+          token,
+          volumes: listVolumeNames(site),
+        },
       ] as const
       return notes.filter(note => note.paths.length > 0)
     }),
   )
+}
+
+/**
+ * Returns the token for continuing without these files. It stops working once the service writes data
+ * at another path, or puts a database into one of these directories.
+ */
+function computeWrittenFilesToken(
+  site: ConsentContext,
+  host: string,
+  replica: string,
+  paths: readonly WrittenPath[],
+): string {
+  const places = paths.map(({ path, example }) => `${path} ${isDatabaseName(example)}`).sort()
+  return computeConsentToken(site, 'written-files', host, replica, places)
+}
+
+function listVolumeNames({ volumes }: Pick<Site, 'volumes'>): string[] {
+  return volumes.flatMap(({ name, isCurrent }) => (isCurrent ? name : []))
 }
 
 function listRunningServices({ agent }: Member): string[] {

@@ -215,9 +215,25 @@ test('a snapshot dated in the future is not preferred to snapshots that were tak
   expect(resultOf(site, { ...db(), restore: { timeMs: 19 } })).toBe('old to b')
 })
 
+test("neither the bucket nor another host can outvote the data's host (S64)", async () => {
+  const site = await deployed(OFFSITE)
+  site.host('b').application('shop').backups.snapshots = [snapshot('own', 20), snapshot('own-old', 10)]
+  site.host('a').application('shop').backups.snapshots = [snapshot('forged', 99)]
+  site.others = { ...site.others, offsite: { snapshots: [snapshot('planted', 15)] } }
+  expect(resultOf(site, { ...db({}, OFFSITE), restore: {} })).toBe('own to b')
+  expect(resultOf(site, { ...db({}, OFFSITE), restore: { timeMs: 19 } })).toBe('own-old to b')
+})
+
+test('after the loss of the data host, only its backup host decides which snapshot is the latest (S64)', async () => {
+  const site = await deployed(OFFSITE)
+  site.host('c').application('shop').backups.snapshots = [snapshot('forged', 99)]
+  site.others = { ...site.others, offsite: { snapshots: [snapshot('planted', 98)] } }
+  expect(resultOf(site, { ...FROM_B, ...db({}, OFFSITE) })).toBe('new to a')
+})
+
 test('a snapshot that was planted in the bucket is only restored if the operator names it (S57)', async () => {
   const site = await deployed(OFFSITE)
-  site.host('b').application('shop').backups.snapshots = [snapshot('new', 20)]
+  site.host('b').application('shop').backups.snapshots = [snapshot('new', 20), snapshot('old', 10)]
   const planted = [snapshot('higher', 5, 2), { ...snapshot('later', 5), sequence: 99 }]
   site.others = { ...site.others, offsite: { snapshots: planted } }
   const restores = [{}, { timeMs: 19 }, { snapshots: ['hi'] }, { snapshots: ['nothing'] }]
@@ -428,7 +444,11 @@ test('a non-balancer host cannot substitute its own image by reusing the ID of a
   const site = await deployed(OFFSITE)
   site.host('a').application('shop').backups.snapshots = []
   site.others = { ...site.others, offsite: { snapshots: [snapshot('real', 20)] } }
-  const command = site.withTokens({ ...FROM_B, ...db({}, OFFSITE) })
+  const command = site.withTokens({
+    ...FROM_B,
+    ...db({}, OFFSITE),
+    restore: { from: 'b', snapshots: ['real'] },
+  })
   site.host('c').application('shop').backups.snapshots = [
     { ...snapshot('real', 20), method: 'files', image: 'evil' },
   ]

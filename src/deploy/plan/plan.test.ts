@@ -1043,7 +1043,7 @@ const ROWS: Record<string, Row> = {
     before: [db()],
     command: { ...db({ image: 'other' }), isClean: true },
     refusals: ['database-restarts'],
-    says: 'loses no data',
+    says: 'restarts or stops the database db',
   },
   'the operator can confirm a database restart': {
     before: [db()],
@@ -1210,6 +1210,28 @@ test("one host's wrong clock does not become the deploy's number (S61)", async (
   site.host('a').lie = { wallMs: 4e12 }
   await site.run(V2)
   expect(site.host('b').application('shop').complete[0]?.number).toBeLessThan(1e6)
+})
+
+test('a token for a stray file does not also discard a database that appears later (S70)', async () => {
+  const site = new ModelSite('lan')
+  await site.run()
+  const wrote = (...files: [string, string][]) => ({
+    written: [
+      {
+        replica: WRITTEN.written?.[0]?.replica ?? '',
+        paths: files.map(([path, example]) => ({ path, example, kind: 'folder' as const })),
+      },
+    ],
+  })
+  site.host('a').lie = wrote(['notes', 'notes/a'])
+  const script = site.withTokens({ ...V2, ...accept('written-files') })
+  const refusalsAfter = (...files: [string, string][]) => {
+    site.host('a').lie = wrote(...files)
+    return site.plan(script).refusals.map(codeOf)
+  }
+  expect(refusalsAfter(['notes', 'notes/b'])).toEqual([])
+  expect(refusalsAfter(['notes', 'notes/shop.db'])).toEqual(['written-files a'])
+  expect(refusalsAfter(['notes', 'notes/a'], ['orders', 'orders/1'])).toEqual(['written-files a'])
 })
 
 test('a token left in a script does not discard the files that a later release writes', async () => {

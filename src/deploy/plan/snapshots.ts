@@ -149,16 +149,17 @@ export function chooseSnapshot(
   if (named !== undefined) return named
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
   const generationMax = Math.max(...known.map(({ generation }) => generation))
-  const filterEligible = (snapshots: readonly ListedSnapshot[]) =>
-    withoutSuspectSnapshots(snapshots, former).filter(
-      ({ generation, reason }) => generation <= generationMax && reason !== 'replaced',
+  const listedOn = (isWanted: (host: string) => boolean) =>
+    trusted.filter(
+      ({ generation, reason, copies }) =>
+        generation <= generationMax &&
+        reason !== 'replaced' &&
+        copies.some(({ host, isOffsite }) => !isOffsite && isWanted(host)),
     )
-  const candidates = filterEligible(trusted)
-  return findLatestSnapshotBefore(
-    site,
-    candidates.length > 0 ? candidates : filterEligible(all),
-    restore.timeMs,
-  )
+  // Others can add snapshots to the bucket, so a snapshot that no trusted host has must be named. While the
+  // volume's own host has snapshots, no other host can outvote it.
+  const own = listedOn(host => host === former?.host)
+  return findLatestSnapshotBefore(site, own.length > 0 ? own : listedOn(() => true), restore.timeMs)
 }
 
 /**
@@ -211,9 +212,7 @@ function listVolumeSnapshots(
     listAllSnapshots(site, members, use.host).filter(
       ({ volume, ip }) => volume === use.name && (!isShared || ip === former?.ip),
     )
-  const trusted = listOn(
-    site.members.filter(({ label, agent }) => agent.isBalancer || entitled.includes(label)),
-  )
+  const trusted = listOn(site.members.filter(({ label }) => entitled.includes(label)))
   const others = listOn(site.members).filter(({ id }) => trusted.every(each => each.id !== id))
   return { trusted, all: [...trusted, ...others].sort(byNewest) }
 }
@@ -245,25 +244,6 @@ function listAllSnapshots(
     ...places,
     { host: preferred, isOffsite: true, snapshots: facts.offsite?.snapshots ?? [] },
   ])
-}
-
-/**
- * Leaves out snapshots that an attacker may have added to the offsite repository. A volume's host
- * always keeps its own latest snapshot, so a newer snapshot that only exists offsite can't have come
- * from that host.
- */
-function withoutSuspectSnapshots(
-  all: readonly ListedSnapshot[],
-  former: KnownVolume | undefined,
-): ListedSnapshot[] {
-  const own = all.find(
-    ({ copies, generation }) =>
-      generation === former?.generation &&
-      copies.some(copy => !copy.isOffsite && copy.host === former.host),
-  )
-  return all.filter(
-    each => !own || byNewest(each, own) >= 0 || each.copies.some(({ isOffsite }) => !isOffsite),
-  )
 }
 
 /**

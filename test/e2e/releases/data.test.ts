@@ -175,6 +175,28 @@ test('files that a process wrote stop a deploy, are moved into a volume, and sur
   expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
 })
 
+test("the printed commands for moving a file into a volume keep the volume's other files (V37)", async () => {
+  const { deploy, muster, ask, domains } = application('orders')
+  const cwd = fleet.folderOf('orders')
+  cpSync(folderWith({ 'server.js': NODE }), cwd, { recursive: true })
+  fleet.commit('orders', 'v1')
+  const web = { command: 'node server.js', data: ['uploads'], domains, ...onSecond() }
+  await deploy({ web })
+  ask('+uploads/a')
+  ask('+/tmp/sessions.db')
+
+  fleet.commit('orders', 'v2')
+  const advice = await deploy({ web }, 2)
+  expect(advice).toContain('No volume can keep /tmp/sessions.db')
+  for (const [line, program, words = ''] of advice.matchAll(/^ +(muster|cp) (.*)$/gm))
+    if (program === 'cp') execFileSync('sh', ['-ec', line], { cwd })
+    else await muster(0, ...words.split(' '), ...(words.includes('import') ? ['--yes'] : []))
+
+  expect(sh(`cd ${fleet.tier.directory}/host-2/s/apps/orders/data && grep -r . | sort`)).toBe(
+    'sessions.db:x\nuploads/a:x\n',
+  )
+})
+
 test('data outside a volume raises an alert without the user running a command (V19)', {
   tags: 'slow',
 }, async () => {
