@@ -254,8 +254,8 @@ export async function copyFiles(from: AppDirectory, to: AppDirectory, signal?: A
 }
 
 /**
- * Makes files from another host or from an archive safe to use, by removing device nodes and setuid
- * bits.
+ * Makes files from another host or from an archive safe to use, by removing device nodes, setuid
+ * bits and file capabilities.
  * @param owner the files' new owner as `UID:GID`, and the new mode of `directory`. By default, neither
  *   is changed.
  */
@@ -263,7 +263,9 @@ export async function sanitizeImportedFiles(
   directory: AppDirectory,
   owner?: { ids: string; mode: string },
 ): Promise<void> {
+  // The kernel drops a file's capabilities on every `chown`, even if the owner stays the same.
   const script = `find /files -type b,c -delete -o -type f -perm /6000 -exec chmod ug-s {} +
+    find /files -type f -exec chown -h : {} +
     [ $# = 0 ] || { chown -hR "$1" /files; chmod "$2" /files; }`
   const args = owner ? [owner.ids, owner.mode] : []
   await runConfined(['sh', '-ec', script, 'adopt', ...args], { write: { '/files': directory } })

@@ -15,7 +15,7 @@ import { assert, run } from '../../../base/tools/index.ts'
 import { DATA_DIR, isBindMount } from '../mounts.ts'
 import type { DirectorySnapshot, PendingCommit, Reason, VolumeImage, VolumeRecord } from '../schema.ts'
 import { AppDirectory, revealPath } from './app-directory.ts'
-import { hasFiles } from './confined-files.ts'
+import { hasFiles, sanitizeImportedFiles } from './confined-files.ts'
 import { type PrivateServer, type ServerFiles, verifyDatabaseFiles } from './private-server.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { writeSnapshotMetadata, makeDirectory } from './snapshots.ts'
@@ -120,6 +120,9 @@ export class Replacement {
       files.push({ volume, directory, isLive: false, ...(existsSync(dump) && { dump }) })
     }
     await verifyDatabaseFiles(this.#volumes, server, files, signal)
+    // A dump can run programs in the server's container, which can create any file.
+    for (const { directory, dump } of files)
+      if (directory && dump) await sanitizeImportedFiles(directory)
   }
 
   /**

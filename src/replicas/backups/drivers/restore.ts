@@ -18,8 +18,8 @@ import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 
 /**
  * The Linux capabilities that restic needs to restore device nodes (`mknod`) and files with file
- * capabilities (`setfcap`), both of which a container can create. `sanitizeImportedFiles` deletes the
- * device nodes afterwards.
+ * capabilities (`setfcap`), both of which a container can create. `sanitizeImportedFiles` removes both
+ * afterwards.
  */
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /**

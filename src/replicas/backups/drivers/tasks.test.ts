@@ -327,3 +327,11 @@ test('a test restore is skipped if the volume would not fit (V41)', async () => 
   for (const snapshot of repository.catalog.snapshots) snapshot.bytes = 2 ** 50
   expect(await runTask(TEST_RESTORE)).toMatchObject({ kind: 'no-room' })
 })
+
+test('a restored program has no file capabilities (S71)', async () => {
+  const { sh, runTask, restore } = await host()
+  sh('cp /bin/true data/tool; setcap cap_net_raw+ep data/tool')
+  await runTask()
+  await restore()
+  expect(sh('getcap -r data out/files')).toBe('data/tool cap_net_raw=ep')
+})
