@@ -3,7 +3,7 @@
  * application has a web service, a worker and two domains.
  */
 import { execFileSync } from 'node:child_process'
-import { chmodSync, writeFileSync } from 'node:fs'
+import { chmodSync, mkdirSync, writeFileSync } from 'node:fs'
 import { request } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -80,10 +80,12 @@ export async function growthTable(bench: Bench): Promise<void> {
   }
 }
 
-async function openFleet({ directory }: Bench): Promise<DeployTier> {
+/** Opens two hosts. The domains `app0.test` to `app49.test` resolve to the first. */
+export async function openFleet({ directory }: Bench): Promise<DeployTier> {
   // The applications' users must be able to traverse this run's private temporary directory.
   chmodSync(tmpdir(), 0o711)
   const fleet = await DeployTier.open(HOSTS)
+  mkdirSync(directory, { recursive: true })
   const hostsFile = join(directory, 'hosts')
   writeFileSync(
     hostsFile,

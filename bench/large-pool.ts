@@ -26,7 +26,8 @@ const CHANGES = 10
 /** This pause makes each change arrive at a different phase of the agent's periodic work. */
 const BETWEEN_MS = 730
 const IDLE_MS = 10_000
-const AIM_MS = 250
+/** The target for one change, as a fraction of the time that `haproxy -c` takes. */
+const AIM_SHARE = 0.1
 /**
  * EndpointSlices can't contain loopback addresses, so the benchmark's network namespace routes this
  * range to the single local listener.
@@ -147,9 +148,11 @@ async function measure(bench: Bench, service: Service, balancer: TierAgent): Pro
   )
 
   console.log(head(`${ENDPOINTS.toLocaleString('en')} endpoints in one pool`, 'aim'))
-  console.log(row(`added until in rotation, ms (n=${CHANGES})`, times.add, [AIM_MS]))
-  console.log(row('terminating until drained, ms', times.drain, [AIM_MS]))
-  console.log(row('removed until drained, ms', times.remove, [AIM_MS]))
+  console.log(
+    row(`added until in rotation, ms (n=${CHANGES})`, times.add, [AIM_SHARE * median(checkMs)]),
+  )
+  console.log(row('terminating until drained, ms', times.drain, [AIM_SHARE * median(checkMs)]))
+  console.log(row('removed until drained, ms', times.remove, [AIM_SHARE * median(checkMs)]))
   console.log(row('500 in 50 slices are drained, ms', [burstMs], []))
   console.log(row('from the first start until all serve, ms', [startMs], []))
   console.log(row('haproxy -c reads the file, ms', checkMs, []))

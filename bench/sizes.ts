@@ -1,13 +1,11 @@
 /** Times the commands and API routes on a small site, and on one that is ten times as large. */
-import { chmodSync, readFileSync, writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { get, type IncomingMessage } from 'node:http'
-import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { DeployTier } from '../test/harness/deploy-tier.ts'
 import { median } from '../test/harness/median.ts'
 import { TINY_APP } from '../test/harness/programs.ts'
-import { severalAtOnce } from './applications.ts'
+import { openFleet, severalAtOnce } from './applications.ts'
 import type { Bench } from './bench.ts'
 import { CostTier, pidsOf } from './cost-tier.ts'
 import { h2load } from './h2load.ts'
@@ -53,7 +51,7 @@ export async function sizesTable(bench: Bench): Promise<void> {
     await timeHost(bench, 1),
     await timeHost(bench, GROWTH),
   )
-  const [small, large] = await timeApplications()
+  const [small, large] = await timeApplications(bench)
   print(`${SMALL.applications} and ${GROWTH * SMALL.applications} applications`, small, large)
 }
 
@@ -91,10 +89,8 @@ async function timeHost(bench: Bench, factor: number): Promise<Timings> {
   return timings
 }
 
-async function timeApplications(): Promise<[Timings, Timings]> {
-  // The applications' users must be able to traverse this run's private temporary directory.
-  chmodSync(tmpdir(), 0o711)
-  await using fleet = await DeployTier.open([1, 2])
+async function timeApplications(bench: Bench): Promise<[Timings, Timings]> {
+  await using fleet = await openFleet(bench)
   const ask = async (application: string, command: string) => {
     const { status, output } = await fleet.muster(application, command.split(' '))
     if (status !== 0 && command !== 'doctor') throw new Error(output) // `doctor` finds the single load balancer
@@ -103,7 +99,7 @@ async function timeApplications(): Promise<[Timings, Timings]> {
   const deploy = (name: string) => {
     const web = {
       command: 'perl tiny-app.pl web',
-      domains: name === 'app0' ? '*' : `*/${name}`,
+      domains: `http://${name}.test`,
     }
     fleet.configure(name, [1, 2], { web })
     fleet.commit(name, String(Date.now()), TINY_APP)
