@@ -75,7 +75,7 @@ export class RunningTotals {
   readonly #workers = new Map<number | undefined, WorkerCounters>()
   /** The sums of each backend. An entry is replaced whenever the backend's counters change. */
   readonly #totals = new Map<string, Sums>()
-  /** What `read` last returned for an entry of `#totals`. */
+  /** The last result of `read` for each entry of `#totals`. */
   readonly #results = new WeakMap<Sums, { counters: BackendCounters; totals: BackendTotals }>()
   /**
    * The socket sessions that are held open with the workers that a reload is replacing. An open session

@@ -40,7 +40,7 @@ export interface TaskDeps {
  * The ways to copy data. `snapshot` backs up a volume into this host's repository, `pull` copies a
  * snapshot from another host's repository, and `upload` copies a snapshot to the off-site repository.
  */
-export type CopyKind = 'snapshot' | 'pull' | 'upload'
+type CopyKind = 'snapshot' | 'pull' | 'upload'
 
 export interface Task {
   /** `check` looks for damage in a repository, and `verify` restores a volume's snapshot as a test. */
