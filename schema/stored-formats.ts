@@ -34,13 +34,14 @@ import {
 import {
   type DeclaredService,
   PublicIps,
+  RegeneratedFiles,
   SavedApplication,
   VolumeTable,
 } from '../src/replicas/applications/schema.ts'
 import { StoredRelease } from '../src/replicas/applications/stored-release.ts'
 import { SavedReplicaCounts } from '../src/replicas/autoscaler/orchestrators/orchestration.ts'
 import { ManualScale } from '../src/replicas/autoscaler/overrides.ts'
-import { BackupSettings, Catalog, CopyTimes } from '../src/replicas/backups/schema.ts'
+import { BackupSettings, Catalog, CopyTimes, LinkedSnapshot } from '../src/replicas/backups/schema.ts'
 import { SavedSchedules } from '../src/replicas/cron/drivers/saved.ts'
 import { RunReport } from '../src/cluster/api/responses/schedules.ts'
 import { FormatFile, Journal } from '../src/replicas/migrations/schema.ts'
@@ -79,11 +80,13 @@ export const STORED_FILES: Readonly<Record<string, z.ZodType>> = {
   'apps/NAME/state.json': SavedApplication,
   'apps/NAME/releases/ID.json': StoredRelease,
   'apps/NAME/releases/ID.json written': z.object(DECLARED_SERVICE),
+  'apps/NAME/layers/ID/regenerated.json': RegeneratedFiles,
   'apps/NAME/volumes.json': VolumeTable,
   'apps/NAME/volumes/records.json': Records,
   'apps/NAME/volumes/snapshots/ID/snapshot.json': DirectorySnapshot,
   'apps/NAME/backups/settings.json': BackupSettings,
   'apps/NAME/backups/catalog.json': Catalog,
+  'apps/NAME/backups/linked/ID/snapshot.json': LinkedSnapshot,
   'certificates/limits.json': limitsSchema,
   'certificates/ORDER': attemptSchema,
   'cluster-key-ids.json': KeyIds,

@@ -1,12 +1,13 @@
 #!/bin/sh
-# unshare --mount --pid --net --ipc --fork --kill-child sh confine.sh CAPABILITIES [ro|rw SOURCE INODE TARGET]… -- COMMAND…
+# unshare --mount --pid --ipc --fork --kill-child [--net] sh confine.sh CAPABILITIES NETWORK [ro|rw SOURCE INODE TARGET]… -- COMMAND…
 #
 # Runs a command in a root directory that contains only the system's programs (read-only) and the given directories. The
-# kernel doesn't follow symlinks in the given directories. The command has no network access, and can't see other
-# processes. INODE is either empty or the DEVICE:INODE that SOURCE must have.
+# kernel doesn't follow symlinks in the given directories. The command can't see other processes. If NETWORK isn't
+# empty, it gets the files that are needed to resolve names and to verify certificates. INODE is either empty or the
+# DEVICE:INODE that SOURCE must have.
 set -eu
-capabilities=$1
-shift
+capabilities=$1 network=$2
+shift 2
 umask 022
 
 # Mount the new root over /sys, because /sys exists on every host and never contains a volume.
@@ -26,6 +27,9 @@ for name in usr bin sbin lib lib64; do
 done
 # shellcheck disable=SC2086 # several paths
 [ -z "$links" ] || cp -P $links .
+for file in ${network:+/etc/resolv.conf /etc/hosts /etc/ssl/certs/ca-certificates.crt}; do
+  [ ! -e "$file" ] || cp -L --parents "$file" .
+done
 
 while [ "$1" != -- ]; do
   mkdir -p ".$4"

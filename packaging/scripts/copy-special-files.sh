@@ -7,7 +7,8 @@
 # their holes.
 #
 # Each candidate on stdin is a letter followed by a path and a NUL. The letter is d for a possible database, s for a
-# sparse file, or b for both. The script prints the paths that the copies replace, each followed by a NUL.
+# sparse file, or b for both. The script prints paths in the same way: d for a database's file and s for a sparse file,
+# which the copies replace, and m for a database's shared memory, which needs no copy.
 set -euo pipefail
 cd /files
 mkdir /copies/sqlite
@@ -58,15 +59,16 @@ while IFS= read -r -d '' candidate; do
     # Report the log files as replaced even if they don't exist yet, because a log that is created later wouldn't match
     # the copy.
     for file in "$path"{,-wal,-journal}; do
-      if [ -f "$file" ] || [[ ! -e $file && ! -L $file ]]; then printf '%s\0' "$file"; fi
+      if [ -f "$file" ] || [[ ! -e $file && ! -L $file ]]; then printf 'd%s\0' "$file"; fi
     done
+    printf 'm%s\0' "$path-shm"
   elif [[ $candidate = [sb]* ]]; then
-    printf '%s\0' "$path" | tee -a /copies/sparse
+    printf '%s\0' "$path" >>/copies/sparse
+    printf 's%s\0' "$path"
   fi
 done
 
-# tar exits with status 1 if a file changed while it was being read. That is acceptable, as for any other file in a
-# backup.
+# tar exits with status 1 if a file changed while it was being read. file-changes.sh then copies it again.
 tar --create --file /copies/sparse.tar --sparse --format=posix --numeric-owner --xattrs --ignore-failed-read \
   --null --no-recursion --files-from /copies/sparse -C /copies/sqlite --files-from /copies/sparse-databases || [ $? = 1 ]
 cd /copies/sqlite

@@ -1,5 +1,5 @@
 #!/bin/sh
-# sh mysql.sh ready | dump [yield] | load server|database
+# sh mysql.sh ready | dump [yield] | load server|database | passwords
 #
 # Checks, dumps or loads a MySQL or MariaDB server. This script runs in the server's container, so that the client
 # programs match the server's version. It reads the environment variables of the official images.
@@ -19,14 +19,32 @@ own="NOT IN ('mysql', 'sys', 'information_schema', 'performance_schema', 'lost+f
 # Prints the accounts as SQL statements. Dumping the `mysql` schema instead would restore old passwords, and break the
 # image's health check.
 print_accounts() {
-  sql -e "SELECT CONCAT('SHOW CREATE USER ', name, '; SHOW GRANTS FOR ', name, ';') FROM (SELECT CONCAT(QUOTE(user), '@', QUOTE(host)) AS name
-    FROM mysql.user WHERE host <> '' AND user NOT REGEXP '^(root|healthcheck|mysql|(mysql|mariadb)[.].*)?$') AS accounts" |
+  {
+    # MariaDB's roles are the accounts without a host. MySQL's are locked users.
+    sql -e "SELECT CONCAT(IF(user = 'PUBLIC', '', CONCAT('SELECT ', QUOTE(CONCAT('CREATE ROLE IF NOT EXISTS ', QUOTE(user))), '; ')),
+      'SHOW GRANTS FOR ', IF(user = 'PUBLIC', user, QUOTE(user)), ';') FROM mysql.user WHERE host = '' AND user <> '' /*M! AND is_role = 'Y' */ AND @@version LIKE '%MariaDB%'"
+    sql -e "SELECT CONCAT('SHOW CREATE USER ', name, '; SHOW GRANTS FOR ', name, ';') FROM (SELECT CONCAT(QUOTE(user), '@', QUOTE(host)) AS name
+      FROM mysql.user WHERE host <> '' AND user NOT REGEXP '^(root|healthcheck|mysql|(mysql|mariadb)[.].*)?$') AS accounts"
+  } |
     sql --init-command='SET @any = 1 /*!80017 , print_identified_with_as_hex = 1 */' |
     sed "s/^CREATE USER/& IF NOT EXISTS/; /^GRANT/s/ IDENTIFIED BY PASSWORD '[^']*'//; s/.*/-- account: &;/"
 }
 
+# Creates a locked account for each definer of a view, trigger, routine or event that a foreign dump doesn't define.
+# Without one, the object loads, but fails whenever it is used.
+create_definers() {
+  sql -e "SELECT DISTINCT CONCAT('CREATE USER IF NOT EXISTS ', name, ' ACCOUNT LOCK; GRANT ALL ON \`', REPLACE(db, '\`', '\`\`'), '\`.* TO ', name, ';') FROM (
+      SELECT CONCAT(QUOTE(LEFT(definer, CHAR_LENGTH(definer) - CHAR_LENGTH(SUBSTRING_INDEX(definer, '@', -1)) - 1)), '@', QUOTE(SUBSTRING_INDEX(definer, '@', -1))) AS name, db, definer FROM (
+        SELECT definer, table_schema AS db FROM information_schema.views UNION SELECT definer, trigger_schema FROM information_schema.triggers UNION
+        SELECT definer, routine_schema FROM information_schema.routines UNION SELECT definer, event_schema FROM information_schema.events) AS objects) AS definers
+    WHERE db $own AND BINARY definer NOT IN (SELECT BINARY CONCAT(user, '@', host) FROM mysql.user)" | sql
+}
+
+quote() { printf "'%s'" "$(printf %s "$1" | sed "s/[\\\\']/\\\\&/g")"; }
+
 case $1 in
 ready)
+  [ -z "${MUSTER_SKIP_GRANTS:-}" ] || exec "$client" -e 'SELECT 1'
   # Connect over TCP, because the temporary server that the image starts during initialization doesn't listen on a port.
   "$(command -v mariadb-admin || echo mysqladmin)" --host 127.0.0.1 ping || [ "$(sql -e 'SELECT @@skip_networking')" = 0 ]
   ;;
@@ -71,6 +89,21 @@ load)
   # needs its table to exist.
   printf '%s\n' "$accounts" | sql --force 2>/dev/null || :
   { printf '%s\n' "$line" && cat; } | sql ${database:+--database "$database"}
-  printf '%s\n' "$accounts" | sql --force || :
+  # A server keeps the grants on a table, column or routine that was dropped, so only those may be rejected.
+  ! printf '%s\n' "$accounts" | sql --force 2>&1 | grep '^ERROR' | grep -vE '^ERROR (1146|1054|1305) ' >&2 || exit 1
+  [ -n "$accounts" ] || create_definers
+  ;;
+passwords)
+  if [ -z "${MUSTER_SKIP_GRANTS:-}" ]; then
+    sql -e 'SELECT 1'
+    [ -z "$(value_of USER)" ] || MYSQL_PWD=$(value_of PASSWORD) "$client" --user "$(value_of USER)" -e 'SELECT 1'
+    exit
+  fi
+  set_password() {
+    [ -z "$2" ] || sql -e "SELECT CONCAT('ALTER USER ', QUOTE(user), '@', QUOTE(host)) FROM mysql.user WHERE user = $(quote "$1")" |
+      while IFS= read -r statement; do printf '%s IDENTIFIED BY %s;\n' "$statement" "$(quote "$2")"; done
+  }
+  statements=$(set_password root "$(value_of ROOT_PASSWORD)" && set_password "$(value_of USER)" "$(value_of PASSWORD)")
+  printf 'FLUSH PRIVILEGES;\n%s\n' "$statements" | sql
   ;;
 esac

@@ -322,6 +322,7 @@ test("only host/volumes knows the path of an application's files", () => {
   ])
   expect(filesWith(/\}\/data\b/, NEAR_APPLICATIONS)).toEqual([
     'deploy/host/drivers/build.ts', // the empty directory that a build gets as DATA_DIR
+    'deploy/host/drivers/writable-layers.ts', // the same for a scratch layer
     'host/supervisor/drivers/process/writable-layer.ts', // mounts DATA_DIR for a process
     'host/volumes/drivers/application-volumes.ts',
   ])
@@ -351,7 +352,6 @@ test('programs that walk a directory tree run confined, unless root itself wrote
   )
   expect(alsoUnconfined).toEqual([
     'host/volumes/drivers/app-directory.ts', // sets up the confinement itself
-    'host/volumes/drivers/live-files.ts', // docker pause
     'replicas/backups/drivers/restic.ts', // restic's work on repositories and dumps
   ])
 })

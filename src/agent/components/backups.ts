@@ -15,12 +15,16 @@ export function startBackups(node: NewNode, applications: Applications): Backups
       'GET /internal/offsite-backups': async ({ application }) => ({
         snapshots: await backups.listOffsite(application),
       }),
-      'POST /internal/backups': ({ application, isPull, isVerify }) => {
-        backups.requestBackup(application, isPull, isVerify)
+      'POST /internal/backups': request => {
+        backups.requestBackup(request)
         return {}
       },
       'GET /internal/backup-hosts': ({ application }) => backups.listHosts(application),
-      'GET /internal/backup-file': request => backups.readRepositoryFilePiece(request),
+      'GET /internal/backup-file': request => backups.exchangeFiles(request.application).read(request),
+      'POST /internal/backup-file': async request => {
+        await backups.exchangeFiles(request.application).changeInbox(request)
+        return {}
+      },
     },
     alerts: () => backups.alerts(),
     prepareToLeave: () => backups.stop(),

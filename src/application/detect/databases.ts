@@ -30,9 +30,9 @@ const PYTHON_ORMS = /sqlalchemy|^(django|sqlmodel|peewee|tortoise-orm|cs50)$/
 
 const SERVERS = {
   postgres: {
-    image: 'postgres:17',
+    image: 'postgres:18',
     port: 5432,
-    directory: '/var/lib/postgresql/data',
+    directory: '/var/lib/postgresql',
     env: (password: string) => ({ POSTGRES_USER: 'app', POSTGRES_PASSWORD: password }),
   },
   mysql: {

@@ -77,6 +77,7 @@ export const InspectedContainer = z.object({
     /** If the container has never been started, this timestamp is in the year 1. */
     StartedAt: z.string().default(''),
     Running: z.boolean(),
+    Paused: z.boolean().optional(),
     Pid: z.int(),
     ExitCode: z.int(),
     OOMKilled: z.boolean(),

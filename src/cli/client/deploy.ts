@@ -206,7 +206,7 @@ async function attemptDeploy(
   if (!shouldOfferToKeep) return undefined
   const accept = await offerToKeepFiles(written, file)
   if (accept !== undefined) return { accept, isKeeping: true, isFirst: false, clean: false }
-  terminal.say('These files still have no backup. To start backing them up later, run: muster deploy')
+  terminal.say('These files are still outside the volumes. To move them later, run: muster deploy')
   return undefined
 }
 
@@ -221,9 +221,7 @@ async function checkForDataOutsideVolumes(
 ): Promise<Note[]> {
   if (intent.kind !== 'deploy') return []
   const warn = (problem: string) =>
-    terminal.say(
-      `warning: could not check for data outside the volumes, which would not be backed up: ${problem}`,
-    )
+    terminal.say(`warning: could not check for data outside the volumes: ${problem}`)
   try {
     const facts = await deployment.observe(intent)
     for (const { host, problem } of facts.failures) warn(`${host}: ${problem}`)
@@ -390,7 +388,10 @@ function describeStateAfterStop(
 /** Prints which volumes had their contents replaced, and how to get the previous contents back. */
 function printReplacedVolumes({ swapped }: Deployment, terminal: Terminal): void {
   for (const { volume, to, source, replacedId } of swapped) {
-    if (source.kind === 'in-place') continue
+    const isUndone =
+      replacedId &&
+      swapped.some(each => each.source.kind === 'snapshot' && each.source.id === replacedId)
+    if (source.kind === 'in-place' || isUndone) continue
     const { fileOption } = terminal.wording
     const id = replacedId && shortIdOf({ id: replacedId })
     const contents =

@@ -124,19 +124,26 @@ async function askWhichFilesToKeep(
   const risk = findRiskOfKeepingFiles(service, found)
   const choice = await ask({
     text: [
-      `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. They have no backup, and the next release would start without them:`,
+      `${name} has written these files on ${joinNames([...new Set(found.map(({ host }) => host))])}. The next release would start without them:`,
       ...[...labels.slice(0, PATHS_SHOWN_MAX), ...more].map(label => `  ${label}`),
       ...(risk ? [risk] : []),
-      `Should Muster keep them? If so, Muster briefly stops the application and moves the files into a volume, which is backed up. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
+      `Should Muster keep them? If so, Muster briefly stops the application and moves the files into a volume. Later deploys don't overwrite kept files.${hosts.length > 1 ? ` ${name} then runs on one host only.` : ''}`,
     ].join('\n'),
-    choices: { all: 'Yes, keep all of them', some: 'Let me choose which to keep', none: 'Not now' },
+    choices: {
+      all: 'Yes, keep all of them',
+      some: 'Let me choose which to keep',
+      discard: "No, these aren't data, and any deploy may delete them",
+      none: 'Not now',
+    },
     default: risk ? 'none' : more.length > 0 ? 'some' : 'all',
   })
   if (choice === 'none') return undefined
   const all = paths.map(({ path }) => path).join(' ')
   const chosen =
-    choice === 'all'
-      ? all
+    choice !== 'some'
+      ? choice === 'all'
+        ? all
+        : ''
       : await ask({
           text: 'Select the files to keep. Any deploy may DELETE the others, so deselect only what the application recreates by itself.',
           choices: Object.fromEntries(paths.map(({ path }, index) => [path, labels[index] ?? path])),

@@ -1,6 +1,11 @@
 import { messageOf, poll, printable, UsageError } from '../../base/tools/index.ts'
 import { apiRequest } from '../../cluster/api/index.ts'
-import { mergeSnapshotCopies, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
+import {
+  mergeSnapshotCopies,
+  SNAPSHOT_COLUMNS,
+  snapshotRow,
+  WRITTEN_FILES,
+} from '../../replicas/backups/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import { type CommandSpec, option } from '../options/command-spec.ts'
 import { EXIT } from '../output/exit.ts'
@@ -17,8 +22,8 @@ export const command: CommandSpec = {
   ],
   notes: `The backup runs on the hosts, so it continues if you press Ctrl-C. A volume that has not changed gets no new snapshot.
 The NUMBER column shows a snapshot's generation and sequence number, which determine the order of snapshots.
-The exit status is 0 if the latest snapshot of every volume is stored on the volume's host, on the backup host and in backup.repository,
-and the application has written no data outside its volumes.`,
+The exit status is 0 if the latest snapshot of every volume is stored on the volume's host, on the backup host and in backup.repository.
+The data that the application has written outside its volumes is backed up as the volume written:ALL.`,
   examples: ['muster backup', 'muster backup --list', 'muster backup --verify'],
   connection: 'api',
   remote: { takesApplication: 'always' },
@@ -32,20 +37,17 @@ and the application has written no data outside its volumes.`,
     const { hosts, hasVolumes } = await apiRequest(socket, 'GET /internal/backup-hosts', {
       application,
     })
-    const problems = new Set(
-      options.list || hasVolumes
-        ? []
-        : [
-            `there is nothing to take a snapshot of, because no running release of ${application} has a volume`,
-          ],
-    )
     const report = await collectSnapshotReports(socket, application, hosts, options)
-    for (const problem of report.problems) problems.add(problem)
+    const problems = new Set(report.problems)
     const all = mergeSnapshotCopies(report.places)
     const backups = all.filter(({ reason }) => reason === undefined)
     const latest = [...Map.groupBy(backups, ({ volume, ip }) => `${volume} ${ip}`).values()].flatMap(
       same => same.slice(0, 1),
     )
+    if (!options.list && !hasVolumes && latest.every(({ volume }) => volume !== WRITTEN_FILES))
+      problems.add(
+        `there is nothing to take a snapshot of, because ${application} has no volume and has written no data elsewhere`,
+      )
     const snapshots = (options.list ? all : latest)
       .toReversed()
       .sort((a, b) => a.volume.localeCompare(b.volume))
@@ -110,7 +112,7 @@ async function collectSnapshotReports(
       if (verify || !isTest) problems.push(`${host}: the ${task} failed: ${text}`)
   for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'found'))
     problems.push(
-      `${host}: the backup is INCOMPLETE, because the application wrote data outside its volumes, and snapshots don't include that data`,
+      `${host}: the backup is INCOMPLETE, because it leaves out data that the application wrote outside its volumes. Run muster deploy to move that data into a volume`,
     )
   for (const { host } of reports.filter(({ dataOutside }) => dataOutside === 'unknown' && !onlyLists))
     problems.push(

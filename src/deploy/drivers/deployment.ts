@@ -28,7 +28,7 @@ import { Session } from './session.ts'
 import { collectSource, openProject } from './source.ts'
 import { Connection } from './ssh.ts'
 import { type RolloutOptions, runReleaseSwitch } from './switch.ts'
-import { stageAndVerifyVolumes, stageBeforeStop } from './volume-staging.ts'
+import { backUpBeforeChange, stageAndVerifyVolumes, stageBeforeStop } from './volume-staging.ts'
 import { type TreesByHost, Trees } from './trees.ts'
 import { checkSiteFromOutside } from './site-check.ts'
 import { probeBalancerPorts } from './outside-probes.ts'
@@ -45,6 +45,7 @@ const RELEASE_STEP_KINDS: readonly Step['kind'][] = [
   'take-site',
   'store',
   'backups',
+  'back-up',
   'stage',
   'stop',
   'stage-stopped',
@@ -202,6 +203,7 @@ export class Deployment implements DeployDriver, Disposable {
         `warning: could not take a snapshot of the other copy, so it is kept as an unused volume: ${messageOf(failure)}`,
       ),
     )
+    await runOnEachHost(stepsOfKind('back-up'), step => backUpBeforeChange(step, work))
     for (const step of stepsOfKind('stage')) await stageBeforeStop(step, work)
     for (const step of stepsOfKind('stop')) await this.#stopApplication(step)
     for (const step of stepsOfKind('stage-stopped'))
@@ -456,6 +458,9 @@ export class Deployment implements DeployDriver, Disposable {
     const linesBefore = await readSinglePoints()
     const outcome = await runReleaseSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
+    // If this fails, the files simply count as data.
+    if (outcome !== 'failed')
+      await Promise.allSettled(hosts.map(host => callHost(work, host, 'detectRegenerated', {})))
     await this.pruneReleases(hosts)
     const lines = (await readSinglePoints()).filter(
       line => !linesBefore.map(withoutAge).includes(withoutAge(line)),

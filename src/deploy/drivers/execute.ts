@@ -7,7 +7,7 @@ import type { Facts, Intent } from '../plan/facts.ts'
 import { createPlan } from '../plan/plan.ts'
 import { DeployRefusedError, type Note, computeNoteKey } from '../plan/sentences.ts'
 import { runsAfterSwitch, type Goal, type Journal, type Step } from '../plan/steps.ts'
-import { findDeployToRestart, planRecovery } from '../plan/recovery.ts'
+import { findDeployToRestart, planRecovery, planUndoOfImageChange } from '../plan/recovery.ts'
 
 /**
  * The result of a deploy command:
@@ -113,6 +113,10 @@ async function restartStoppedRelease(
 ): Promise<boolean> {
   if (findDeployToRestart(journal) === undefined) return false
   driver.ignoreInterrupt()
-  const rollback = planRecovery(intent, await driver.observe(intent), journal)
-  return rollback !== undefined && (await executeIntent(rollback, driver)).outcome === 'complete'
+  const facts = await driver.observe(intent)
+  const rollback = planRecovery(intent, facts, journal)
+  if (rollback === undefined) return false
+  const succeeds = async (next: Intent) => (await executeIntent(next, driver)).outcome === 'complete'
+  const undo = planUndoOfImageChange(intent, facts, journal)
+  return (undo !== undefined && (await succeeds(undo).catch(() => false))) || (await succeeds(rollback))
 }

@@ -2,7 +2,16 @@
  * Reads volume imports from the user's machine, and writes exports to it. Both are streamed through the
  * system's `tar`, which may be GNU tar or BSD tar.
  */
-import { createReadStream, existsSync, lstatSync, readdirSync, statSync } from 'node:fs'
+import {
+  closeSync,
+  createReadStream,
+  existsSync,
+  lstatSync,
+  openSync,
+  readdirSync,
+  readSync,
+  statSync,
+} from 'node:fs'
 import { type FileHandle, lstat, mkdir, mkdtemp, open, opendir, rm } from 'node:fs/promises'
 import { dirname, join, resolve } from 'node:path'
 import { pipeline } from 'node:stream'
@@ -19,6 +28,7 @@ import type { Archive } from '../../host/volumes/index.ts'
 import { splitDump } from '../plan/split-dump.ts'
 
 const DUMP = /\.sql(\.gz)?$/i
+const MACOS_FILE = /^(\.DS_Store$|\._|__MACOSX$)/
 const TAR = /\.(tar|tar\.gz|tgz)$/i
 /**
  * The environment for `tar`. Without `COPYFILE_DISABLE`, tar on macOS adds a `._NAME` file for each
@@ -35,9 +45,9 @@ export function checkImportPath(path: string): void {
   if (stats === undefined) throw new UsageError(`${printable(path)} does not exist`)
   if (stats.isDirectory() ? readdirSync(path).length === 0 : stats.size === 0)
     throw new UsageError(`${printable(path)} is empty, so importing it would only erase the volume`)
-  if (!stats.isDirectory() && !DUMP.test(path) && !TAR.test(path))
+  if (!stats.isDirectory() && !DUMP.test(path) && !TAR.test(path) && !isCustomDump(path))
     throw new UsageError(
-      `${printable(path)} is not a directory, and its name does not end in .tar, .tar.gz, .tgz, .sql or .sql.gz. To import a single file, put it into a directory`,
+      `${printable(path)} is neither a directory nor a dump in PostgreSQL's custom format, and its name does not end in .tar, .tar.gz, .tgz, .sql or .sql.gz. To import a single file, put it into a directory`,
     )
 }
 
@@ -55,13 +65,13 @@ export async function openLocalArchive(
   const isDirectory = statSync(path).isDirectory()
   const names = isDirectory
     ? readdirSync(path)
-        .filter(name => name !== '.DS_Store')
+        .filter(name => !MACOS_FILE.test(name))
         .sort()
     : []
   // Only accept regular files, because an export from a compromised host could contain symlinks to the
   // user's own files.
   const isDump = (name: string) => DUMP.test(name) && lstatSync(join(path, name)).isFile()
-  if (isDirectory && !(acceptsDumps && names.every(isDump))) {
+  if (isDirectory && !(acceptsDumps && names.length > 0 && names.every(isDump))) {
     const tar = ['tar', '-c', '-f', '-', '-C', path, '.']
     const chunks = streamOutput(
       io => run(tar, { ...io, env: TAR_ENV, failure: `cannot read ${path}:` }),
@@ -69,7 +79,7 @@ export async function openLocalArchive(
     )
     return { format: 'tar', chunks, bytes: (await scanDirectory(path)).bytes }
   }
-  const format = isDirectory || DUMP.test(path) ? 'sql' : 'tar'
+  const format = isDirectory || DUMP.test(path) || isCustomDump(path) ? 'sql' : 'tar'
   if (format === 'sql' && !acceptsDumps)
     throw new Error(
       `${path} is a SQL dump, but no PostgreSQL, MySQL or MariaDB database uses that volume`,
@@ -87,7 +97,7 @@ export async function openLocalArchive(
         yield chunk
       }
       // Otherwise a comment in the file's last line would swallow the first line of the next file.
-      if (format === 'sql' && lastByte !== undefined && lastByte !== 0x0a) yield Buffer.from('\n')
+      if (isDirectory && lastByte !== undefined && lastByte !== 0x0a) yield Buffer.from('\n')
     }
   }
   const bytes = files.some(isCompressed)
@@ -131,6 +141,15 @@ export async function saveArchive(
     await run(['chmod', '-R', 'u+rwX', partial]).catch(() => undefined)
     await rm(partial, { recursive: true, force: true })
   }
+}
+
+/** Returns true for a file from `pg_dump --format=custom`, which has no conventional name. */
+function isCustomDump(path: string): boolean {
+  const header = Buffer.alloc(5)
+  const descriptor = openSync(path, 'r')
+  using _ = { [Symbol.dispose]: () => closeSync(descriptor) }
+  readSync(descriptor, header)
+  return header.toString() === 'PGDMP'
 }
 
 async function saveFiles(

@@ -87,10 +87,10 @@ export class StoredData implements Disposable {
         ),
       )
     const { method, bytes } = snapshot
-    await tryEachSnapshotCopy(snapshot, this.#work, ({ id, host, isOffsite }) =>
+    await tryEachSnapshotCopy(snapshot, this.#work, ({ host, ...copy }) =>
       this.#download(
         host,
-        { volume, snapshot: { id, method, isOffsite }, asDump: true, isStopped: false },
+        { volume, snapshot: { ...copy, method }, asDump: true, isStopped: false },
         bytes,
         directory,
       ),

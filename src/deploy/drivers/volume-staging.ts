@@ -31,7 +31,7 @@ export async function stageBeforeStop(
     )
   for (const host of hosts) await callHost(work, host, 'pullImages', { release })
   for (const { volume, to, source } of transfers)
-    if (source.kind === 'in-place' && source.takesBackup) await callHost(work, to, 'backUp', { volume })
+    if (source.kind === 'in-place' && source.takesBackup) await requireBackup(work, to, volume, true)
   try {
     await fence(true)
     await stageAndVerifyVolumes(early, input, work, hosts)
@@ -41,6 +41,37 @@ export async function stageBeforeStop(
     )
     throw failure
   }
+}
+
+/** Backs up the volumes of the services whose start is about to change. */
+export async function backUpBeforeChange(
+  { host, volumes, isRequired }: StepOf<'back-up'>,
+  work: CommandContext,
+): Promise<void> {
+  for (const volume of volumes) {
+    work.output.progress(`backing up the volume ${volume}`, host)
+    if (isRequired) await requireBackup(work, host, volume, false)
+    else
+      await callHost(work, host, 'backUp', { volume, isForever: false }).catch(failure => {
+        work.signal.throwIfAborted()
+        work.output.say(`warning: ${messageOf(failure)}`, host)
+      })
+  }
+}
+
+async function requireBackup(
+  work: CommandContext,
+  host: string,
+  volume: string,
+  isForever: boolean,
+): Promise<void> {
+  await callHost(work, host, 'backUp', { volume, isForever }).catch((cause: unknown) => {
+    if (work.signal.aborted || cause instanceof ConnectionError) throw cause
+    throw new Error(
+      `${messageOf(cause)}\nTo continue without a backup, add that volume to backup.exclude`,
+      { cause },
+    )
+  })
 }
 
 /**
@@ -66,15 +97,21 @@ export async function stageAndVerifyVolumes(
     const volumes = hostTransfers.map(({ volume }) => volume)
     if (hostTransfers.length > 0)
       work.output.progress(`loading and checking the volume ${volumes.join(', ')}`, host)
-    await callHost(work, host, 'verify', { volumes, id: input.id, release: input.release }).catch(
-      (cause: unknown) => {
-        const advice =
-          work.signal.aborted || cause instanceof ConnectionError
-            ? []
-            : hostTransfers.flatMap(each => adviseOnRejectedDump(each, work))
-        throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
-      },
+    const restored = hostTransfers.flatMap(({ volume, source }) =>
+      source.kind === 'snapshot' ? volume : [],
     )
+    await callHost(work, host, 'verify', {
+      volumes,
+      restored,
+      id: input.id,
+      release: input.release,
+    }).catch((cause: unknown) => {
+      const advice =
+        work.signal.aborted || cause instanceof ConnectionError
+          ? []
+          : hostTransfers.flatMap(each => adviseOnRejectedDump(each, work))
+      throw new Error([`${host}: ${messageOf(cause)}`, ...advice].join('\n'), { cause })
+    })
   }
 }
 
@@ -169,12 +206,8 @@ async function stageTransfer(
       return await send({ format, bytes, pieces: toPieces(chunks) }, release)
     }
     case 'snapshot':
-      return await tryEachSnapshotCopy(source, work, async ({ id, host, isOffsite }) => {
-        const snapshot = {
-          id,
-          method: source.method,
-          isOffsite,
-        }
+      return await tryEachSnapshotCopy(source, work, async ({ host, ...copy }) => {
+        const snapshot = { ...copy, method: source.method }
         if (host === to) {
           await callHost(work, to, 'stage', {
             volume,

@@ -3,13 +3,14 @@ import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, toHostLabel, saltedHash } from '../../application/index.ts'
 import { isSameVolume, listVolumeUses } from '../../replicas/applications/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
-import { resolveBackupIntervalMs, isBackedUp } from '../../replicas/backups/index.ts'
+import { INTERVAL_MS, isBackedUp } from '../../replicas/backups/index.ts'
 import type { BackupSettings, Location } from '../../replicas/backups/schema.ts'
 import { isConsentGiven, computeConsentToken } from './consent.ts'
 import { type HostFacts, labelsOf, type Member } from './facts.ts'
-import { chooseBackupHost, listDataHosts, listHostsWithOffsiteCredentials } from './secrets.ts'
+import { listDataHosts, listHostsWithOffsiteCredentials } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
+import { chooseCopyHost, planWrittenFilesBackup } from './written-backups.ts'
 import { findDatabaseInNextRelease } from './find-transfers.ts'
 
 /**
@@ -26,22 +27,26 @@ export function* planBackups(
   const holders = [...volumes, ...site.volumes].filter(({ name }) =>
     isBackedUp(name, application.backup),
   )
-  const sources = members.filter(({ label }) => holders.some(({ host }) => host === label))
+  const dataHosts = [...new Set(holders.map(({ host }) => host))]
+  const copyHosts = new Map(
+    members.map(member => [member, chooseCopyHost(application, dataHosts, member.label)]),
+  )
   for (const member of members) {
     const { label: host, agent } = member
     const { settings: before } = agent.backups
-    const isSource = sources.includes(member)
-    const copyHost = isSource ? chooseBackupHost(application, host) : undefined
+    const copyHost = copyHosts.get(member)
     const mayUpload = listHostsWithOffsiteCredentials(application).includes(host)
-    if (listDataHosts(application).includes(host)) yield* checkBackupHost(site, member, copyHost)
+    const hadData = site.volumes.some(known => known.host === host)
+    if (hadData && listDataHosts(application).includes(host))
+      yield* checkBackupHost(site, member, copyHost)
     const pulled = [
       // Keep copying the backups of hosts that this deploy doesn't reach, such as a skipped or lost
       // host.
       ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
         members.every(other => other.agent.ip !== ip),
       ),
-      ...sources
-        .filter(source => chooseBackupHost(application, source.label) === host)
+      ...members
+        .filter(source => copyHosts.get(source) === host)
         .map(source => [source.agent.ip, resolveBackupPassword(site, source)]),
     ]
     const settings: BackupSettings = JSON.parse(
@@ -55,15 +60,16 @@ export function* planBackups(
         offsite: mayUpload ? getOffsiteLocation(application) : before?.offsite,
         copyHost,
         sources: Object.fromEntries(pulled),
+        written: planWrittenFilesBackup(application, dataHosts, host),
       }),
     )
     for (const volume of volumes.filter(each => each.host === host))
       yield* reportVolumeBackup(site, member, volume, settings)
     if (!mayUpload && settings.offsite)
       yield { kind: 'revoke', host, input: { ...settings, offsite: undefined } }
-    if ((!before && !isSource && pulled.length === 0) || isDeepStrictEqual(settings, before)) continue
+    if ((!before && !runsOwnCode(application)) || isDeepStrictEqual(settings, before)) continue
     const checks =
-      isSource &&
+      (dataHosts.includes(host) || (mayUpload && dataHosts.length === 0)) &&
       settings.offsite !== undefined &&
       !isDeepStrictEqual(settings.offsite, before?.offsite)
     if (
@@ -85,7 +91,12 @@ export function listMissingBackupPackages(
   application: ApplicationSpec,
 ): string[] {
   const isMissing = (name: string) => ![...system.programs, ...application.packages].includes(name)
-  return listBackedUpVolumes(application).length > 0 ? ['restic', 'sqlite3'].filter(isMissing) : []
+  return runsOwnCode(application) ? ['restic', 'sqlite3'].filter(isMissing) : []
+}
+
+/** Returns false for an application that can't write any files, such as a static site. */
+function runsOwnCode({ services }: ApplicationSpec): boolean {
+  return services.some(service => !service.static)
 }
 
 export function getOffsiteLocation({
@@ -118,10 +129,13 @@ export function chooseHostToListOffsiteSnapshots({
   if (intent.kind !== 'deploy' || intent.unset.length > 0 || !getOffsiteLocation(application))
     return undefined
   const inFile = application.hosts.map(({ destination }) => toHostLabel(destination))
-  const isNeeded = listBackedUpVolumes(application).some(
-    name =>
-      !volumes.some(known => known.name === name && known.isCurrent && inFile.includes(known.host)),
-  )
+  // If all hosts are new, the bucket may have files that their predecessors wrote outside the volumes.
+  const isNeeded =
+    members.every(({ agent }) => agent.application.complete.length === 0) ||
+    listBackedUpVolumes(application).some(
+      name =>
+        !volumes.some(known => known.name === name && known.isCurrent && inFile.includes(known.host)),
+    )
   const able = members.filter(({ system }) => system.programs.includes('restic'))
   return isNeeded
     ? listHostsWithOffsiteCredentials(application).find(host => labelsOf(able).includes(host))
@@ -149,7 +163,7 @@ function* reportVolumeBackup(
       on,
       method,
       bytes: agent.found[name]?.bytes,
-      intervalMs: resolveBackupIntervalMs(method, settings),
+      intervalMs: settings.interval ?? INTERVAL_MS,
       copyHost: members.find(({ label }) => label === settings.copyHost)?.label,
       isOffsite: settings.offsite !== undefined,
     }

@@ -13,7 +13,13 @@ import {
   toWrittenFilesVolumeName,
   formatYamlList,
 } from '../../replicas/applications/index.ts'
-import { type ListedSnapshot, SNAPSHOT_COLUMNS, snapshotRow } from '../../replicas/backups/index.ts'
+import {
+  type ListedSnapshot,
+  shortIdOf,
+  SNAPSHOT_COLUMNS,
+  snapshotRow,
+} from '../../replicas/backups/index.ts'
+import type { Snapshot } from '../../replicas/backups/schema.ts'
 import { timeText } from '../../replicas/cron/sentences.ts'
 import type { CarryOverArguments } from './carry-over.ts'
 import { type Transfer, transferText } from './transfer.ts'
@@ -143,11 +149,12 @@ export const DATA_REFUSALS = {
     fields: Consent & {
       volume: string
       lost: string | undefined
+      isEmptied: boolean
       choices: readonly (Consent & { snapshot: ListedSnapshot })[]
     },
   ) =>
     [
-      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one automatically, because anyone with write access to the backups could have added a snapshot. The latest snapshot is listed last:`,
+      `${fields.lost ? `the volume ${fields.volume} was on ${fields.lost}, which is not in "hosts"` : fields.isEmptied ? `the volume ${fields.volume} is empty or gone` : `no host has a record of the volume ${fields.volume}`}, but there are snapshots of it. Muster doesn't choose one automatically, because anyone with write access to the backups could have added a snapshot. The latest snapshot is listed last:`,
       ...tableLines([
         [...SNAPSHOT_COLUMNS, 'TO LOAD IT'],
         ...fields.choices
@@ -194,8 +201,16 @@ export const DATA_REFUSALS = {
   },
   'bind-mount-shared': (refusal: VolumeConsent<{ others: Names }>) =>
     `${volumeText(refusal)} has files that ${joinNames(refusal.others)} also writes to. A staging copy would change production's data there. If you are deploying one, use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(refusal)}`,
-  'not-a-data-host': ({ from, hosts }: { from: string; hosts: Names }) =>
-    `--from: there is no record of a volume on ${from}. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}`,
+  'not-a-data-host': (
+    { from, hosts, written }: { from: string; hosts: Names; written: readonly Snapshot[] },
+    wording: Wording,
+  ) =>
+    [
+      `--from: there is no record of a volume on ${from}${hosts.length > 0 ? `. This option expects a name from "hosts", and the data is on ${joinNames(hosts)}` : ''}`,
+      ...written.map(snapshot => savedWrittenFilesText(snapshot, wording)),
+    ].join('\n'),
+  'postgres-mount': ({ service, image, volumes }: { service: string; image: string; volumes: Names }) =>
+    `${printable(image)} doesn't start with a volume at /var/lib/postgresql/data. Give ${service} this line instead. If the volume has the data of an earlier version, the deploy then upgrades it:\n  volumes: ${formatYamlList(volumes)}`,
   'data-changed': (_fields: object) =>
     'the volumes or their snapshots changed while this command was running, so it stopped',
   'two-changes': ({ volume }: { volume: string }) =>
@@ -283,9 +298,8 @@ export const DATA_REFUSALS = {
 const BACKUP_PAUSE_NOTES: Record<Engine, string> = {
   postgres: '',
   mysql: '. If a table is not InnoDB, writes are blocked during each backup',
-  paused: '. Its database PAUSES for a few seconds during each backup',
-  files:
-    '. If it has a busy SQLite database without WAL, writes are blocked while the database is copied',
+  paused: '. Its database pauses briefly if it writes during a backup',
+  files: '. Its services pause briefly if they change existing files during a backup',
 }
 
 export const DATA_NOTES = {
@@ -304,7 +318,7 @@ export const DATA_NOTES = {
       places.length > 0
         ? `, with a copy in ${joinNames(places)}`
         : ', but ONLY ON THAT HOST. If the host or its disk is lost, the backups are lost too. Deploy with a second host, or set backup.repository'
-    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${formatGoDuration(intervalMs)}${copies}${BACKUP_PAUSE_NOTES[method]}. Backups don't include files outside the volumes`
+    return `note: ${volumeText(first)}${bytes ? ` (${formatBytes(bytes)})` : ''} is backed up after this deploy, and then every ${formatGoDuration(intervalMs)}${copies}${BACKUP_PAUSE_NOTES[method]}`
   },
   'path-without-backup': (path: VolumeOnHost) =>
     `warning: ${volumeText(path)} is a bind mount, so it has NO BACKUP. To back it up, add: backup: { include: ${formatYamlList([path.volume])} }`,
@@ -332,19 +346,31 @@ export const DATA_NOTES = {
     `warning: this release runs without the data in ${volumeText(left)}. To find or delete it: muster volumes${fileOption}`,
   'written-files-found': (written: WrittenWithAdvice, wording: Wording) =>
     [
-      `warning: ${writtenPathsSentence(written)} outside its volumes, so this data has NO BACKUP`,
+      `warning: ${writtenPathsSentence(written)} outside its volumes, so the next release would start without this data`,
       ...(wording.isAnswered ? [] : adviceText(written, wording)),
     ].join('\n'),
-  'link-replaced-found': (written: Written) =>
-    `warning: this data has NO BACKUP: ${replacedSymlinkText(written)}`,
+  'link-replaced-found': (written: Written) => `warning: ${replacedSymlinkText(written)}`,
   'written-files-unchecked': ({ replica, problem }: Writer<{ problem: string }>) =>
-    `warning: ${replicaOrApplicationText(replica)} may have data without a backup, because the search for files outside its volumes failed: ${printable(problem)}`,
+    `warning: ${replicaOrApplicationText(replica)} may have data outside its volumes, but the search for such files failed: ${printable(problem)}`,
   'written-files-aside': (written: Written) =>
     `warning: ${writtenPathsSentence(written)}. These files are kept as a snapshot, and the next release starts without them`,
   'written-files-unknown': ({ replica, problem }: Writer<{ problem: string }>) =>
     `warning: could not find out which files ${replicaOrApplicationText(replica)} wrote, and the next release starts without them: ${problem}`,
+  'written-files-saved': ({ snapshot }: { snapshot: Snapshot }, wording: Wording) =>
+    `note: ${savedWrittenFilesText(snapshot, wording)}`,
   'clean-keeps-data': (_fields: object) =>
     'note: the volumes are not changed. Check them for anything that an intruder may have left behind',
+}
+
+function savedWrittenFilesText(
+  { id, ip, volume, untilMs, bytes }: Snapshot,
+  { fileOption, manual }: Wording,
+): string {
+  return [
+    `the application had written ${formatBytes(bytes)} outside its volumes on ${printable(ip)}, and no host runs with those files now. To get them as they were at ${timeText(untilMs)}:`,
+    `  ${shell`muster volumes export ${volume} ${`../written-${shortIdOf({ id })}`} --snapshot ${shortIdOf({ id })}`}${fileOption}`,
+    `To put them back, see ${manual}/guides/backups.md#files-outside-the-volumes`,
+  ].join('\n')
 }
 
 function replacedSymlinkText(written: Written): string {

@@ -7,7 +7,7 @@ import type { Volume } from '../../replicas/applications/schema.ts'
 import { buildVolumeConsent, type ConsentContext, isConsentGiven } from './consent.ts'
 import type { Facts, Member } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { listHostsWithOffsiteCredentials } from './secrets.ts'
+import { listDataAndBackupHosts } from './secrets.ts'
 import type { RuleResults } from './steps.ts'
 
 /**
@@ -70,7 +70,7 @@ export function* chooseBetweenDivergedCopies(
   let volumes: KnownVolume[] | undefined = [...site.volumes]
   // A copy that isn't trusted yet only becomes trusted if `muster.yaml` places data or backups on its
   // host. Otherwise a compromised host could obtain a database's secrets by claiming to have a copy.
-  const entitled = listHostsWithOffsiteCredentials(site.intent.application)
+  const entitled = listDataAndBackupHosts(site.intent.application)
   for (const copies of findDivergedCopies(site.members, site.volumes)) {
     const choices = copies.map(copy => ({
       ...buildVolumeConsent(site, 'copies-diverged', copy),

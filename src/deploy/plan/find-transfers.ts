@@ -4,7 +4,12 @@
  * come from.
  */
 import { toHostLabel } from '../../application/index.ts'
-import { filterWritableMounts, isBindMount, isDatabaseServerMount } from '../../host/volumes/index.ts'
+import {
+  filterWritableMounts,
+  isBindMount,
+  isDatabaseServerMount,
+  parsePostgresMajor,
+} from '../../host/volumes/index.ts'
 import { isSameVolume, type VolumeUse, listWritableMounts } from '../../replicas/applications/index.ts'
 import { isBackedUp, type ListedSnapshot } from '../../replicas/backups/index.ts'
 import { buildVolumeConsent, isConsentGiven, isLossAccepted } from './consent.ts'
@@ -22,12 +27,13 @@ import {
 } from './snapshots.ts'
 import type { RuleResults, Transfer, TransferSource } from './steps.ts'
 import { listUsedVolumes } from './volume-rules.ts'
+import { findWrittenFilesOfLostHosts } from './written-backups.ts'
 import { findWrittenFilesToMove } from './files-outside-volumes.ts'
 
 type ForeignSource = Pick<Transfer, 'source' | 'token'>
 
 export function* findTransfers(
-  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
+  site: Omit<Site, 'hosts' | 'named' | 'transfers'>,
 ): RuleResults<Transfer[]> {
   const { application, members, volumes, intent } = site
   const next = listUsedVolumes(application.services)
@@ -35,8 +41,10 @@ export function* findTransfers(
   const transfers: Transfer[] = []
   for (const use of uses) {
     const former = findFormerVolume(use, next, volumes)
+    // A rollback uses the volumes as they are, unless it needs one that isn't in use any more.
+    if (intent.kind === 'rollback' && (former !== undefined || intent.isRecovery)) continue
     const { source: foreign, token } = (yield* findForeignSource(site, use, former, next)) ?? {}
-    const written = yield* findWrittenFilesToMove(site, use)
+    const written = intent.kind === 'rollback' ? undefined : yield* findWrittenFilesToMove(site, use)
     if (foreign && written) yield { code: 'two-changes', volume: use.name }
     const replaced = volumes.find(known => isSameVolume(known, use))
     const source =
@@ -88,7 +96,7 @@ export function findDatabaseInNextRelease(
  * and asks for the operator's consent.
  */
 function* findForeignSource(
-  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes'>,
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
   former: KnownVolume | undefined,
   next: readonly VolumeUse[],
@@ -162,7 +170,7 @@ function* findMoveSourceAndAskConsent(
 
 /** Reports the volumes that a restore doesn't cover, and refuses a restore that would do nothing. */
 function* checkRestore(
-  site: Pick<Site, 'intent' | 'facts' | 'members' | 'volumes'>,
+  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'trustedMembers' | 'volumes'>,
   restore: Restore,
   next: readonly VolumeUse[],
   transfers: readonly Transfer[],
@@ -171,7 +179,12 @@ function* checkRestore(
   const { from } = restore
   if (from !== undefined && volumes.every(({ host }) => host !== from)) {
     const hosts = volumes.flatMap(({ host, isCurrent }) => (isCurrent ? host : []))
-    return yield { code: 'not-a-data-host', from, hosts: [...new Set(hosts)] }
+    return yield {
+      code: 'not-a-data-host',
+      from,
+      hosts: [...new Set(hosts)],
+      written: findWrittenFilesOfLostHosts(site),
+    }
   }
   yield* checkRequestedSnapshots(site, restore, next)
   const names = [...new Set(next.map(({ name }) => name))]
@@ -250,7 +263,7 @@ function* findSourceForImageChange(
 }
 
 /** A host only backs up the volumes that its running release uses, and that aren't lost. */
-function canBackUpNow(
+export function canBackUpNow(
   site: Pick<Site, 'intent' | 'application' | 'members' | 'history'>,
   volume: KnownVolume,
 ): boolean {
@@ -298,9 +311,7 @@ function chooseMoveSource(
   )
     return undefined
   const { image = '' } = findDatabaseInNextRelease(site, use)?.service.settings ?? {}
-  // PostgreSQL and PostGIS image tags begin with the major version. The tags of other extensions'
-  // images have it after `pg`.
-  const major = Number((/:[^/]*pg(\d\d)\b/.exec(image) ?? /:(\d\d)\b[^/]*$/.exec(image))?.[1])
+  const major = parsePostgresMajor(image) ?? 0
   const isUpgrade = postgresMajor !== undefined && major > 0 && major !== postgresMajor
   const mayMove = isBackedUp(use.name, { ...application.backup, exclude: [] })
   if (former.host === use.host ? !isUpgrade : !mayMove) return undefined

@@ -40,6 +40,7 @@ const ROLLBACK = { kind: 'rollback' } as const
 const V2 = { version: 2 }
 const V3 = { version: 3 }
 const ALL = 'store a b c, switch'
+const ALL_WITH_BACKUPS = 'store a b c, backups a b c, switch'
 const file = (keys: object) => ({ file: keys })
 const web = (settings: object, keys: object = {}) =>
   file({ services: { web: { ...WEB, ...settings } }, ...keys })
@@ -131,13 +132,13 @@ const ROWS: Record<string, Row> = {
   // Common cases
   'fresh hosts on the same network form a cluster': {
     before: [],
-    steps: `install a b c, first-balancer a, join b c, build c, ${ALL}`,
+    steps: `install a b c, first-balancer a, join b c, build c, ${ALL_WITH_BACKUPS}`,
     says: 'whether the other hosts can reach b and c',
   },
   'fresh hosts with public addresses are connected by a tunnel': {
     networks: PUBLIC,
     before: [],
-    steps: `install a b c, tunnel-key a b c, tunnel a b c, first-balancer a, join b c, build c, ${ALL}`,
+    steps: `install a b c, tunnel-key a b c, tunnel a b c, first-balancer a, join b c, build c, ${ALL_WITH_BACKUPS}`,
   },
   'repeating a deploy produces no steps and no notes': { steps: '', notes: [] },
   'a second deploy only builds the release and switches to it': {
@@ -359,7 +360,7 @@ const ROWS: Record<string, Row> = {
   },
   'the operator can move the load balancers by reordering the hosts and confirming': {
     command: { ...file({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') },
-    steps: 'install c, promote c, store c b a, switch, demote a',
+    steps: 'install c, promote c, store c b a, backups c b a, switch, demote a',
   },
   'a host that remains a load balancer for another application does not need a second confirmation': {
     before: [{}, { ...blog({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') }],
@@ -423,13 +424,13 @@ const ROWS: Record<string, Row> = {
     before: [{}, blog()],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'] }),
-    steps: 'install c, renew-join b c, promote c, copy c, store b c, switch',
+    steps: 'install c, renew-join b c, promote c, copy c, store b c, backups b c, switch',
   },
   'if all load balancers are lost, the plan lists the other applications whose routes it cannot copy': {
     before: [ONE_BALANCER, blog({ balancers: ['a'] })],
     change: lose('a'),
     command: file({ hosts: ['b', 'c'] }),
-    steps: 'install b c, renew-join b c, promote b c, store b c, switch',
+    steps: 'install b c, renew-join b c, promote b c, store b c, backups b c, switch',
     notes: ['neighbour-without-routes', 'hosts-dropped'],
   },
   'a failover hook does not move the traffic of an application whose routes are lost': {
@@ -450,7 +451,7 @@ const ROWS: Record<string, Row> = {
     networks: PUBLIC,
     before: [{}, blog()],
     change: site => (site.reinstall('b').system.hostname = 'debian'),
-    steps: 'install b, tunnel-key b, tunnel a b c, join b, copy b, store b, switch',
+    steps: 'install b, tunnel-key b, tunnel a b c, join b, copy b, store b, backups a b, switch',
     says: 'start its agent as b, a load balancer',
   },
   'a database does not start empty on a reinstalled host': {
@@ -481,13 +482,13 @@ const ROWS: Record<string, Row> = {
     before: [ONE_BALANCER],
     change: site => site.reinstall('a'),
     command: ONE_BALANCER,
-    steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, switch',
+    steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, backups a b, switch',
   },
   'a different machine under the same host name does not receive other applications': {
     before: [blog({ hosts: ['a', 'b'], balancers: ['a'] })],
     change: both(rename('b', 'd'), rename('c', 'b')),
     command: file({ hosts: { a: null, b: { cluster: { bind: '10.0.5.3' } } }, balancers: ['a'] }),
-    steps: 'install b, join b, build b, store a b, switch',
+    steps: 'install b, join b, build b, store a b, backups a b, switch',
   },
 
   // A compromised host that lies about its state
@@ -534,12 +535,12 @@ const ROWS: Record<string, Row> = {
   },
   'a forged tunnel is ignored even if the host also hides its agent': {
     change: both(forgeTunnel, hideAgent),
-    steps: 'join c, store c, switch',
+    steps: 'join c, store c, backups a c, switch',
   },
   'the operator can confirm a new address': {
     change: lie('c', { ip: '10.0.5.50' }),
     command: file({ hosts: { a: null, b: null, c: { cluster: { bind: '10.0.5.50' } } } }),
-    steps: ALL,
+    steps: 'store a b c, backups a, switch',
   },
   "a compromised host cannot claim another host's tunnel key": {
     networks: PUBLIC,
@@ -742,7 +743,7 @@ const ROWS: Record<string, Row> = {
   'a container that is not a database restarts without confirmation (V29)': {
     before: [db({ engine: 'files' })],
     command: db({ engine: 'files', env: { A: 'b' } }),
-    steps: ALL,
+    steps: 'store a b c, back-up c, switch',
   },
   'the password from an incomplete first deploy can be changed in the next deploy (V31)': {
     async change(site) {
@@ -1036,7 +1037,7 @@ const ROWS: Record<string, Row> = {
   'a database image that a rollback kept counts as changed once muster.yaml is reverted': {
     before: [db(), { ...db({ image: 'other' }), ...RESTART }, ROLLBACK],
     command: { ...db(), ...RESTART },
-    steps: ALL,
+    steps: 'store a b c, back-up c, switch',
     says: 'db: changed (image)',
   },
   'a clean start that would restart a database is refused': {
@@ -1048,7 +1049,7 @@ const ROWS: Record<string, Row> = {
   'the operator can confirm a database restart': {
     before: [db()],
     command: { ...db({ image: 'other' }), ...RESTART },
-    steps: ALL,
+    steps: 'store a b c, back-up c, switch',
   },
 
   // Rollbacks
@@ -1145,7 +1146,7 @@ const ROWS: Record<string, Row> = {
   'a static site is taken from the build of the API in the same application': {
     before: [file({ services: { site: SITE } })],
     command: withNode({ site: { ...SITE, build: undefined }, api: { ...WEB, hosts: 'b' } }),
-    steps: `install b, build b, take-site b, ${ALL}`,
+    steps: `install a b c, build b, take-site b, ${ALL_WITH_BACKUPS}`,
   },
   'a static site with a migration gets Node on every host': {
     before: [file({ services: { site: SITE } })],
@@ -1248,7 +1249,9 @@ test('a step that later steps depend on is not repeated if it had no effect', ()
   const { steps } = site.plan()
   const done = (kind: string) => steps.filter(step => step.kind === kind)
   expect(site.plan({}, done('first-balancer')).refusals).toMatchObject([{ code: 'no-effect', on: 'a' }])
-  expect(kindsOf(site.plan({}, done('install')))).toBe('first-balancer a, build a, store a, switch')
+  expect(kindsOf(site.plan({}, done('install')))).toBe(
+    'first-balancer a, build a, store a, backups a, switch',
+  )
 })
 
 test.for<[string, string[], string[] | undefined]>([

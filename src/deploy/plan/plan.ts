@@ -122,8 +122,9 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
     yield { code: 'not-deployed' }
     return
   }
-  const target = intent.kind === 'remove' ? emptyTarget() : yield* planRollback(site, intent.to)
-  return target && (yield* planRelease(site, target))
+  if (intent.kind === 'remove') return yield* planRelease(site, emptyTarget())
+  const { target, transfers = [] } = (yield* planRollback(site, intent.to)) ?? {}
+  return target && (yield* planRelease({ ...site, transfers }, target))
 }
 
 function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal | undefined> {

@@ -1,6 +1,9 @@
 /** Decides whether a command that failed should restart the release that it stopped. */
 import { type Deploy, releaseNameOf } from '../../replicas/applications/schema.ts'
+import { isDatabaseServerMount } from '../../host/volumes/index.ts'
+import { listWritableMounts } from '../../replicas/applications/index.ts'
 import { type Facts, type Intent, filterMembers } from './facts.ts'
+import { createPlan } from './plan.ts'
 import type { Journal } from './steps.ts'
 import { isStopByThisCommand } from './stop.ts'
 import { findActiveDeploy } from './switch.ts'
@@ -32,4 +35,35 @@ export function planRecovery(intent: Intent, facts: Facts, journal: Journal): In
   if (stopped === undefined || !isStopByThisCommand(facts, active)) return undefined
   const skipped = [...intent.skipped, ...facts.failures.map(({ host }) => host)]
   return { ...intent, kind: 'rollback', isRecovery: true, to: releaseNameOf(stopped.release), skipped }
+}
+
+/**
+ * Returns the intent for a restore that undoes a failed image change, so that the old image doesn't run on
+ * files that the new one has converted. Returns undefined if a write may have been confirmed. That is only
+ * ruled out if the new image never became ready, and if it gets requests from nowhere but the load balancers.
+ */
+export function planUndoOfImageChange(
+  intent: Intent,
+  facts: Facts,
+  { done }: Journal,
+): Intent | undefined {
+  const transfers = done.flatMap(step => (step.kind === 'swap' ? step.transfers : []))
+  const clients = intent.application.services.filter(
+    service => !service.static && !listWritableMounts(service).some(isDatabaseServerMount),
+  )
+  const [service, ...others] = clients
+  if (!service?.domains?.length || others.length > 0 || transfers.length === 0) return undefined
+  const snapshots = transfers.map(({ volume, to, source }) =>
+    source.kind === 'copy' && listWritableMounts(service).some(mount => mount.volume === volume)
+      ? filterMembers(facts.hosts).find(({ label }) => label === to)?.agent.found[volume]
+          ?.unservedCopyOf
+      : undefined,
+  )
+  if (!snapshots.every(id => id !== undefined)) return undefined
+  const restore = { ...intent, kind: 'restore', volumes: [], snapshots, accepted: [] } as const
+  const { refusals } = createPlan(restore, facts)
+  return {
+    ...restore,
+    accepted: refusals.flatMap(each => (each.code === 'volume-replaced' ? each.token : [])),
+  }
 }

@@ -8,6 +8,7 @@ import { PROCESSES, listAffectedDatabases, withDatabases } from '../../replicas/
 import { type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { planBackups } from './backups.ts'
 import { isRunningBalancer, listOtherBalancers } from './balancers.ts'
+import { planBackupBeforeChange } from './changed-starts.ts'
 import { listReleaseChanges } from './changes.ts'
 import { isConsentGiven, computeConsentToken } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
@@ -19,6 +20,7 @@ import { checkTransfersUnchanged, planStopAndVolumeSwap } from './stop.ts'
 import { findActiveDeploy, planReleaseSwitch } from './switch.ts'
 import { listNonWildcardDomains, type Target } from './targets.ts'
 import { findLeftoverVolumes, replacesContents, findTransfer } from './volume-rules.ts'
+import { findWrittenFilesOfLostHosts } from './written-backups.ts'
 import { checkWrittenFiles } from './files-outside-volumes.ts'
 
 export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
@@ -62,7 +64,13 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
   const services = listRemovedServices(site, target, removed)
   if (services.length > 0 && !target.onlyLoads) yield { code: 'services-removed', services }
   if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
+  if (intent.kind !== 'remove')
+    for (const snapshot of findWrittenFilesOfLostHosts(site))
+      yield { code: 'written-files-saved', snapshot }
   if (input !== undefined) {
+    // `--clean` must not wait for a backup, which an intruder could drag out.
+    for (const host of isClean ? [] : lacking)
+      yield* planBackupBeforeChange(site, host, computeReleaseToRun(target, host, keepsDatabases))
     if (isClean || site.transfers.length > 0) yield* planStopAndVolumeSwap(site, target, isClean)
     if (!target.onlyLoads)
       yield { kind: 'switch', hosts, input: { ...input, skipsPreDeploy: intent.kind === 'restore' } }
@@ -163,7 +171,10 @@ function* checkDatabaseRestarts(
  * accepted the loss or the volume is getting new contents.
  */
 function buildVolumeInput(
-  site: Pick<Site, 'intent' | 'facts' | 'application' | 'members' | 'volumes' | 'transfers'>,
+  site: Pick<
+    Site,
+    'intent' | 'facts' | 'application' | 'members' | 'trustedMembers' | 'volumes' | 'transfers'
+  >,
   { volumes }: Target,
   member: Member,
 ) {
@@ -175,7 +186,13 @@ function buildVolumeInput(
   return {
     acceptsLoss: lost.map(({ name }) => name),
     leftovers: findLeftoverVolumes(site, member),
-    pins: site.intent.kind === 'remove' ? [] : listSnapshotsToPin(site, volumes),
+    pins:
+      site.intent.kind === 'remove'
+        ? []
+        : [
+            ...listSnapshotsToPin(site, volumes),
+            ...findWrittenFilesOfLostHosts(site).map(({ id }) => id),
+          ],
     movedPaths: site.transfers.flatMap(({ to, source }) =>
       to === label && source.kind === 'written' && source.replica === PROCESSES ? source.paths : [],
     ),

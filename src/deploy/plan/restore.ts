@@ -8,7 +8,7 @@ import {
   hashService,
   withCurrentVolumes,
 } from '../../application/index.ts'
-import { isDatabaseServerMount } from '../../host/volumes/index.ts'
+import { fitPostgresMounts, isDatabaseServerMount } from '../../host/volumes/index.ts'
 import { isDatabase, listVolumeUses, listWritableMounts } from '../../replicas/applications/index.ts'
 import type { Origin } from '../../replicas/applications/schema.ts'
 import { labelsOf, type Restore } from './facts.ts'
@@ -160,7 +160,11 @@ function withSnapshotImages(transfers: readonly Transfer[], origin: Origin): Ori
     )
     if (image === undefined || !listWritableMounts(service.written).some(isDatabaseServerMount))
       return service
-    const written = { ...service.written, settings: { ...service.written.settings, image } }
+    const settings = { ...service.written.settings, image }
+    const written = {
+      ...service.written,
+      settings: { ...settings, volumes: fitPostgresMounts(settings) },
+    }
     return { ...service, written, digest: hashService(origin.salt, written) }
   })
   return { ...origin, services }

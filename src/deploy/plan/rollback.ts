@@ -8,10 +8,11 @@ import { toShortName } from '../../cluster/tags/tags.ts'
 import { type Origin, type Release, releaseNameOf } from '../../replicas/applications/schema.ts'
 import { listAccessChanges, listChangedVariables } from './changes.ts'
 import { labelsOf } from './facts.ts'
+import { findTransfers } from './find-transfers.ts'
 import { type PastRelease, toReleaseRef } from './history.ts'
 import { listMissingPackages, planInstall } from './hosts.ts'
 import type { Site } from './site.ts'
-import type { RuleResults } from './steps.ts'
+import type { RuleResults, Transfer } from './steps.ts'
 import {
   isTreeOnAnyMember,
   toTreeKey,
@@ -26,7 +27,10 @@ import { planVolumes } from './volume-rules.ts'
  * Chooses the release to roll back to, and plans the installations that it needs.
  * @param wanted a prefix of the release's name or commit (see `History.findRollbackTarget`)
  */
-export function* planRollback(site: Site, wanted: string | undefined): RuleResults<Target | undefined> {
+export function* planRollback(
+  site: Site,
+  wanted: string | undefined,
+): RuleResults<{ target: Target; transfers: Transfer[] } | undefined> {
   const { history, members, done } = site
   // Stick to the release that this command already stored. Otherwise, if another rollback finishes
   // first, this one would go further back than it announced.
@@ -40,7 +44,8 @@ export function* planRollback(site: Site, wanted: string | undefined): RuleResul
   const written = recreateApplication(origin, site.application)
   const application = withCurrentVolumes(written, today)
   const trees = yield* findRollbackTrees(site, past, origin, application)
-  const volumes = yield* planVolumes(site, application)
+  const transfers = yield* findTransfers({ ...site, application })
+  const volumes = yield* planVolumes({ ...site, transfers }, application)
   const target = buildTarget(
     site,
     past.name,
@@ -58,7 +63,7 @@ export function* planRollback(site: Site, wanted: string | undefined): RuleResul
         listMissingPackages(host, host.agent.isBalancer, application),
         false,
       )
-  return target
+  return { target, transfers }
 }
 
 /**

@@ -109,15 +109,23 @@ export function listDataHosts({ services, backup }: ApplicationSpec): string[] {
   return [...new Set(backedUp.map(({ host }) => toHostLabel(host)))]
 }
 
-/**
- * Returns the hosts that receive the credentials of `backup.repository`: first the hosts with data, and
- * then their backup hosts.
- */
-export function listHostsWithOffsiteCredentials(application: ApplicationSpec): string[] {
+/** Returns the hosts with data, followed by their backup hosts. */
+export function listDataAndBackupHosts(application: ApplicationSpec): string[] {
   const dataHosts = listDataHosts(application)
   return [
     ...new Set([...dataHosts, ...dataHosts.flatMap(host => chooseBackupHost(application, host) ?? [])]),
   ]
+}
+
+/**
+ * Returns the hosts that receive the credentials of `backup.repository`. If no host has a volume, that is the
+ * first host, for the files that it writes.
+ */
+export function listHostsWithOffsiteCredentials(application: ApplicationSpec): string[] {
+  const hosts = listDataAndBackupHosts(application)
+  return hosts.length > 0
+    ? hosts
+    : application.hosts.slice(0, 1).map(({ destination }) => toHostLabel(destination))
 }
 
 /**

@@ -12,9 +12,10 @@ import type { Volume } from '../../replicas/applications/schema.ts'
 import { buildVolumeConsent, isConsentGiven } from './consent.ts'
 import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
-import { listHostsWithOffsiteCredentials } from './secrets.ts'
+import { listDataAndBackupHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
+import { classifyUnusedVolume } from './volume-rules.ts'
 
 export interface VolumePlacement {
   /** The copy of the volume that currently holds the data. */
@@ -92,18 +93,23 @@ export function computeReplacementConsentToken(
 }
 
 /**
- * Asks the operator to choose a snapshot for a volume whose host is gone, or that no host has a record
- * of. Muster never chooses by itself, because anyone who can write to the bucket could plant a
+ * Asks the operator to choose a snapshot for a volume whose host is gone, that no host has a record of,
+ * or that was emptied while no release used it. Muster never chooses by itself, because anyone who can write to the bucket could plant a
  * snapshot, and no record is left to distinguish it from the real ones.
  */
 export function* requireSnapshotChoice(
-  site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes'>,
+  site: Pick<Site, 'intent' | 'facts' | 'members' | 'history' | 'volumes' | 'done'>,
   use: VolumeUse,
   place: VolumePlacement,
 ): RuleResults<ListedSnapshot | undefined> {
   const { former } = place
-  if (former === undefined && site.volumes.some(({ name }) => name === use.name)) return undefined
-  const all = listVolumeSnapshots(site, use, place).all.filter(({ reason }) => reason === undefined)
+  const known = former ? [] : site.volumes.filter(({ name }) => name === use.name)
+  const unused = known.find(volume => isSameVolume(volume, use) && !volume.isCurrent)
+  const isEmptied = unused !== undefined && classifyUnusedVolume(site, unused) === 'unused-volume-empty'
+  if (known.length > 0 && !isEmptied) return undefined
+  const all = listVolumeSnapshots(site, use, place).all.filter(
+    ({ reason }) => reason === undefined || (isEmptied && reason === 'removed'),
+  )
   const choices = all.map(snapshot => ({
     snapshot,
     token: computeReplacementConsentToken(site, use, former, snapshot.id),
@@ -116,12 +122,15 @@ export function* requireSnapshotChoice(
   // snapshot's ID makes it different.
   const { token } = former
     ? buildVolumeConsent(site, 'volume-left', former)
-    : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
+    : unused
+      ? buildVolumeConsent(site, 'unused-volume-empty', unused)
+      : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
   if (!isConsentGiven(site, token))
     yield {
       code: 'volume-has-backup',
       volume: use.name,
       lost: former?.host,
+      isEmptied,
       choices: choices.slice(0, CANDIDATES_MAX),
       token,
     }
@@ -149,12 +158,15 @@ export function chooseSnapshot(
   if (named !== undefined) return named
   const known = former ? [former] : site.volumes.filter(({ name }) => name === use.name)
   const generationMax = Math.max(...known.map(({ generation }) => generation))
+  // A host without room for its own snapshots still knows which ones it has written elsewhere.
+  const { direct = [] } = site.members.find(({ label }) => label === former?.host)?.agent.backups ?? {}
   const listedOn = (isWanted: (host: string) => boolean) =>
     trusted.filter(
-      ({ generation, reason, copies }) =>
+      ({ id, generation, reason, copies }) =>
         generation <= generationMax &&
         reason !== 'replaced' &&
-        copies.some(({ host, isOffsite }) => !isOffsite && isWanted(host)),
+        (direct.some(each => each.id === id) ||
+          copies.some(({ host, isOffsite }) => !isOffsite && isWanted(host))),
     )
   // Others can add snapshots to the bucket, so a snapshot that no trusted host has must be named. While the
   // volume's own host has snapshots, no other host can outvote it.
@@ -207,7 +219,7 @@ function listVolumeSnapshots(
   use: VolumeUse,
   { former, isShared }: VolumePlacement,
 ) {
-  const entitled = [use.host, former?.host, ...listHostsWithOffsiteCredentials(site.intent.application)]
+  const entitled = [use.host, former?.host, ...listDataAndBackupHosts(site.intent.application)]
   const listOn = (members: readonly Member[]) =>
     listAllSnapshots(site, members, use.host).filter(
       ({ volume, ip }) => volume === use.name && (!isShared || ip === former?.ip),

@@ -45,6 +45,8 @@ export function stepText(step: Step): string {
       return ['send the release', ...step.changes.map(changeText)].join('\n  ')
     case 'backups':
       return `${step.checks ? 'check backup.repository, and ' : ''}set up the backups`
+    case 'back-up':
+      return `back up ${joinNames(step.volumes)}, because the image, command or environment of a service changes`
     case 'revoke':
       return 'remove the credentials of backup.repository'
     case 'keep-copy':

@@ -101,6 +101,8 @@ export type Step =
    * `backup.repository`.
    */
   | { kind: 'backups'; host: string; checks: boolean; input: Omit<RequestFor<'setBackups'>, 'checks'> }
+  /** Backs up volumes before their services start differently. Unless `isRequired`, a failure is only reported. */
+  | { kind: 'back-up'; host: string; volumes: string[]; isRequired: boolean }
   /**
    * Prepares the transfers while the application is still running, and stages those listed in `early`.
    * `fences` lists the hosts that this deploy skips, but whose volumes it replaces with copies on

@@ -24,7 +24,7 @@ import {
   type Volume,
 } from '../../replicas/applications/schema.ts'
 import type { Member } from './facts.ts'
-import { listHostsWithOffsiteCredentials, withBackupHosts } from './secrets.ts'
+import { listDataAndBackupHosts, withBackupHosts } from './secrets.ts'
 import { listHostsWithRoles, type Site } from './site.ts'
 
 /** The release that all hosts should run. */
@@ -138,9 +138,7 @@ export function buildTarget(
     return { release, assets }
   }
   return {
-    id:
-      name +
-      computePlacementDigest(origin, placed, volumes, listHostsWithOffsiteCredentials(application)),
+    id: name + computePlacementDigest(origin, placed, volumes, listDataAndBackupHosts(application)),
     commit,
     subject,
     origin,

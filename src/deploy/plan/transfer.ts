@@ -65,7 +65,7 @@ export function transferText(
     case 'files':
       return `copy the volume ${volume} from ${source.from} to ${to}, including the latest writes`
     case 'dump':
-      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. The new database uses the image's default postgresql.conf and pg_hba.conf`
+      return `dump the volume ${volume} on ${source.from}, and load it into PostgreSQL ${source.major} on ${to}. The new database uses the image's default postgresql.conf`
     case 'copy':
       return `copy the volume ${volume} on ${to}, and run the new image on the copy`
     case 'in-place':

@@ -5,7 +5,10 @@
 import { isDeepStrictEqual } from 'node:util'
 import { type ApplicationSpec, toHostLabel, mapSecretsToPaths } from '../../application/index.ts'
 import {
+  fitPostgresMounts,
   hashCredentials,
+  parsePostgresMajor,
+  POSTGRES_NEW_LAYOUT,
   DATA_DIR,
   isBindMount,
   supportsSqlDump,
@@ -79,6 +82,12 @@ export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleRes
     if (!isConsentGiven(site, refusal.token)) yield refusal
     else if (refusal.code === 'volume-left')
       yield { code: 'volume-abandoned', volume: refusal.volume, on: refusal.on }
+  for (const { name: service, settings } of intent.kind === 'deploy' ? services : []) {
+    const { image = '', volumes: lines = [] } = settings
+    const fitting = fitPostgresMounts(settings)
+    if (!isDeepStrictEqual(fitting, lines) && (parsePostgresMajor(image) ?? 0) >= POSTGRES_NEW_LAYOUT)
+      yield { code: 'postgres-mount', service, image, volumes: fitting }
+  }
   for (const use of next)
     if (intent.skipped.includes(use.host) && !volumes.some(old => isSameVolume(old, use)))
       yield { code: 'volume-host-skipped', volume: use.name, on: use.host }
@@ -127,14 +136,14 @@ export function replacesContents(transfer: Transfer | undefined): boolean {
 }
 
 /**
- * Returns true if a transfer fills the volume from a SQL dump or an imported archive. With a dump, the
- * next release's database server creates the data files itself.
+ * Returns true if a transfer fills the volume from a SQL dump, an imported archive or a server's files. The
+ * next release's database server then creates the data files itself, or is started on them as a test.
  */
-function isLoadedFromDump({ source }: Transfer): boolean {
+function fitsAnyMountPath({ source }: Transfer): boolean {
   return (
     source.kind === 'dump' ||
     source.kind === 'archive' ||
-    (source.kind === 'snapshot' && supportsSqlDump(source.method))
+    (source.kind === 'snapshot' && (supportsSqlDump(source.method) || source.image !== undefined))
   )
 }
 
@@ -152,7 +161,7 @@ function listVolumesAfterTransfers(
     )
     if (transfer === undefined) return replacesContents(findTransfer(site, known)) ? [] : known
     const { users } =
-      (isLoadedFromDump(transfer) && next.find(use => findTransfer(site, use) === transfer)) || known
+      (fitsAnyMountPath(transfer) && next.find(use => findTransfer(site, use) === transfer)) || known
     return { ...known, host: transfer.to, users }
   })
 }
@@ -358,7 +367,7 @@ function* checkNewerCopyElsewhere(
  * one looks the same as one whose disk isn't mounted. The consent token includes this code, so consent
  * to one state doesn't apply to another.
  */
-function classifyUnusedVolume(site: Pick<Site, 'members' | 'done'>, volume: KnownVolume) {
+export function classifyUnusedVolume(site: Pick<Site, 'members' | 'done'>, volume: KnownVolume) {
   const agent = site.members.find(({ label }) => label === volume.host)?.agent
   const found = agent?.found[volume.name]
   if (found === undefined) return 'unused-volume-unchecked'

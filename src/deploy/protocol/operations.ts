@@ -43,6 +43,7 @@ const named = z.record(text, z.object({ kept: texts, ephemeral: texts })).readon
  */
 const SnapshotCopy = z.object({
   id: SnapshotId,
+  changes: SnapshotId.optional(),
   method: Engine,
   isOffsite: flag,
 })
@@ -272,7 +273,9 @@ export const OPERATIONS = {
    */
   deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
   /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
-  backUp: operation({ volume }, {}),
+  /** Checks which of the files that the running release wrote outside its volumes every start writes. */
+  detectRegenerated: operation({}, {}),
+  backUp: operation({ volume, isForever: flag }, {}),
   /** Returns the latest modification time among all the files in a volume. */
   lastWrite: operation({ volume }, { atMs: z.number().optional() }),
   /** Copies a volume that is not in use into a pinned snapshot. */
@@ -313,9 +316,13 @@ export const OPERATIONS = {
   writeArchive: operation(piece, {}),
   /**
    * Verifies the staged contents of the given volumes by starting the release's database servers on
-   * them. Afterward, the survey lists `id` in `staged`.
+   * them. The volumes in `restored` come from a snapshot, and get the release's passwords. Afterward, the
+   * survey lists `id` in `staged`.
    */
-  verify: operation({ id: text, volumes: z.array(volume).readonly(), release: Id }, {}),
+  verify: operation(
+    { id: text, volumes: z.array(volume).readonly(), restored: z.array(volume), release: Id },
+    {},
+  ),
   /**
    * Replaces the volumes' contents with the staged contents. `stop` is the number of the deploy that
    * stopped the application. `reason` and `generation` describe the contents that are replaced.

@@ -84,6 +84,8 @@ const FoundVolume = z.object({
    * new image.
    */
   postgresMajor: z.int().optional(),
+  /** The result of `Volumes.readUnserved`. */
+  unservedCopyOf: z.string().optional(),
   /** The result of `hashCredentials` for the database server that last ran on this volume. */
   credentials: z.record(z.string(), z.string()).optional(),
 })
@@ -198,6 +200,8 @@ const Agent = ApplicationHost.extend({
     password: BackupSettings.shape.password.optional(),
     settings: BackupSettings.optional(),
     snapshots: z.array(Snapshot),
+    /** The snapshots that this host has written straight to its backup host or to the bucket. */
+    direct: z.array(Snapshot).optional(),
   }),
   /** The addresses in this host's `cluster.join`, without their ports. */
   joinList: texts,

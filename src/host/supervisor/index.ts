@@ -63,6 +63,7 @@ export {
   resolvePhpSessionsDirectory,
   readSharedMemoryUsage,
 } from './drivers/process/writable-layer.ts'
+export { withFrozen } from './drivers/freezer.ts'
 export { computeNextRunMs } from './schedule.ts'
 export {
   listAnonymousVolumes,
@@ -75,6 +76,7 @@ export {
 export {
   findContainerData,
   findScratchLocations,
+  findWritableLayer,
   resolveContainerPaths,
 } from './drivers/container/container-data.ts'
 export { toVolumeUser } from './drivers/volume-user.ts'

@@ -17,6 +17,7 @@ export {
 export {
   sanitizeImportedFiles,
   copyFiles,
+  digestFiles,
   type FileEntry,
   findSqliteFiles,
   hasFiles,
@@ -28,7 +29,16 @@ export {
   unpackFiles,
 } from './drivers/confined-files.ts'
 export { readImageId, runsDatabaseServerAt, VolumeGuard, type VolumeUser } from './drivers/guard.ts'
-export { copySqliteAndSparseFiles, packLiveFiles, withContainerPaused } from './drivers/live-files.ts'
+export {
+  applyFileChanges,
+  FileChanges,
+  FREEZE_MS_MAX,
+  listSandboxPaths,
+  type LiveFiles,
+  TooBusyError,
+  toSandboxMounts,
+} from './drivers/file-changes.ts'
+export { copySqliteAndSparseFiles, packLiveVolume } from './drivers/live-files.ts'
 export {
   type Container,
   dumpWithPrivateServer,
@@ -65,7 +75,10 @@ export {
   supportsSqlDump,
   isDatabaseServerMount,
   isWithin,
-  listAppendOnlyFiles,
+  fitPostgresMounts,
+  listRedisDataFiles,
+  parsePostgresMajor,
+  POSTGRES_NEW_LAYOUT,
   parseMount,
   normalizePath,
   addExecToServerCommand,

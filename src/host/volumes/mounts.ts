@@ -49,6 +49,11 @@ const SYSTEM_PATH = /^\/((var\/)?run|dev|proc|sys|etc\/(localtime|timezone))(\/|
  */
 const SERVER_DIRECTORY =
   /^\/(var\/lib\/(postgresql(\/data|\/\d+\/\w+)?|mysql)|data\/db|bitnami\/(postgresql|mysql|mariadb|mongodb|redis)(\/data)?)$/
+const REDIS_IMAGE = /(^|\/)(redis|valkey)([:@]|$)/
+/** Matches the official image, and the popular images that are built on it and keep its paths. */
+const POSTGRES_IMAGE = /(^|\/)(postgres|postgis|pgvector):/
+/** From this major version on, the official image refuses a volume at `/var/lib/postgresql/data`. */
+export const POSTGRES_NEW_LAYOUT = 18
 const SERVER_COMMAND =
   /^$|^-|(^|(-c|exec|&&|;|\.sh) +["']?)(\S*\/)?(postgres|mysqld|mariadbd|mongod|(redis|valkey)-server)\b/
 const SERVER_AT_END =
@@ -126,15 +131,39 @@ export function addExecToServerCommand(words: readonly string[]): readonly strin
 }
 
 /**
- * Returns the names under which a Redis or Valkey with `--appendonly yes` finds its data, or nothing for
- * any other service. Such a server ignores a `dump.rdb`, and starts empty.
+ * Returns the names under which a Redis or Valkey finds its data, or nothing for any other service or if they
+ * are unknown. With `--appendonly yes`, the server ignores a `dump.rdb`, and starts empty.
  */
-export function listAppendOnlyFiles({ command = [] }: MountSettings): string[] {
+export function listRedisDataFiles({ image = '', command = [] }: MountSettings): string[] {
   const line = [command].flat().join(' ')
-  const usesDefaultNames = !/--(append(dir|file)name|dir) /.test(line)
-  return /--appendonly ["']?yes/.test(line) && usesDefaultNames
-    ? ['appendonlydir', 'appendonly.aof']
-    : []
+  if (/--(append(dir|file)name|dbfilename|dir) /.test(line)) return []
+  const appendOnly = ['appendonlydir', 'appendonly.aof']
+  if (/--appendonly ["']?yes/.test(line)) return appendOnly
+  if (!REDIS_IMAGE.test(image) || /bitnami/.test(image)) return []
+  return line.includes('.conf') ? [] : ['dump.rdb']
+}
+
+/** PostgreSQL and PostGIS image tags begin with the major version. Other extensions' tags have it after `pg`. */
+export function parsePostgresMajor(image: string): number | undefined {
+  return Number((/:[^/]*pg(\d\d)\b/.exec(image) ?? /:(\d\d)(?!\d)[^/]*$/.exec(image))?.[1]) || undefined
+}
+
+/**
+ * Returns a service's `volumes`, with the data at the mount point that the official PostgreSQL image of its
+ * version uses. Other services' volumes, and those of a server with its own `PGDATA`, are unchanged.
+ */
+export function fitPostgresMounts(settings: MountSettings): string[] {
+  const { image = '', volumes = [] } = settings
+  const major = parsePostgresMajor(image)
+  if (major === undefined || !POSTGRES_IMAGE.test(image) || envOf(settings)['PGDATA'])
+    return [...volumes]
+  const paths = ['/var/lib/postgresql/data', '/var/lib/postgresql']
+  const [wrong = '', right = ''] = major >= POSTGRES_NEW_LAYOUT ? paths : paths.toReversed()
+  const mounts = volumes.map(parseMount)
+  if (mounts.some(({ target }) => target === right)) return [...volumes]
+  return mounts.map((mount, index) =>
+    mount.target === wrong ? formatMount({ ...mount, target: right }) : (volumes[index] ?? ''),
+  )
 }
 
 /**

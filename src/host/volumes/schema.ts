@@ -2,8 +2,8 @@
 import * as z from 'zod'
 
 /**
- * How a consistent copy of a volume is made: by a dump (`postgres`, `mysql`), by copying its files while the container is
- * paused (`paused`), or by copying its files as they are, with special care for SQLite (`files`).
+ * What a volume holds: a database that is backed up as a dump (`postgres`, `mysql`), the files of another
+ * database server (`paused`), or other files (`files`). The last two are copied in the same way.
  */
 export const Engine = z.enum(
   ['postgres', 'mysql', 'paused', 'files'],

@@ -55,6 +55,7 @@ export {
   findWrittenFiles,
   findLastLayer,
   findLastRelease,
+  LAYER_PARTS,
   listLayerDirectories,
   createReleaseFileMatcher,
   withReleaseEphemeralPaths,
@@ -87,3 +88,5 @@ export {
   toWrittenFilesVolumeName,
   formatYamlList,
 } from './declared-paths.ts'
+export { freezeWriters, saveWritesInMemory, toLiveVolume } from './drivers/writers.ts'
+export { digestWrittenFiles, saveRegeneratedFiles } from './drivers/regenerated-files.ts'

@@ -283,6 +283,9 @@ export const VolumeTable = z.object({
 })
 export type VolumeTable = z.output<typeof VolumeTable>
 
+/** The contents of a writable layer's `regenerated.json`: the path and the SHA-256 digest of each file. */
+export const RegeneratedFiles = z.array(z.tuple([z.string(), z.string()]))
+
 /** The data that one replica wrote outside its volumes. */
 export const WrittenFiles = z.object({
   /**

@@ -1,6 +1,6 @@
 /**
  * Takes snapshots of this host's volumes with restic, and pulls the snapshots of another host
- * (docs/decisions/0074). A request from another member can never restore, decrypt or delete a snapshot.
+ * (docs/decisions/0074). A request from another member can never restore, decrypt, change or delete a snapshot.
  *
  * `rules.ts` decides how and when snapshots are taken, `retention.ts` decides how long they are kept,
  * and `listing.ts` merges their copies into one list. The `deploy` module writes the backup settings
@@ -20,5 +20,5 @@ export {
   SNAPSHOT_COLUMNS,
   snapshotRow,
 } from './listing.ts'
-export { resolveBackupIntervalMs, isBackedUp, findLatestBackup, SKEW_MS_MAX } from './rules.ts'
+export { INTERVAL_MS, isBackedUp, findLatestBackup, SKEW_MS_MAX, WRITTEN_FILES } from './rules.ts'
 export { toPrivateServer } from './private-server.ts'

@@ -15,6 +15,7 @@ export interface SnapshotSource {
 /** One copy of a snapshot. restic gives each copy a different `id`. */
 export interface ListedCopy extends Omit<SnapshotSource, 'snapshots'> {
   readonly id: string
+  readonly changes?: string | undefined
 }
 
 /** A snapshot together with all of its copies. `id` is the ID that Muster shows to the operator. */
@@ -31,7 +32,12 @@ export function mergeSnapshotCopies(places: readonly SnapshotSource[]): ListedSn
   const listed = new Map<string, ListedSnapshot>()
   for (const { host, isOffsite, snapshots } of places)
     for (const snapshot of snapshots) {
-      const copy = { id: snapshot.id, host, isOffsite }
+      const copy = {
+        id: snapshot.id,
+        ...(snapshot.changes && { changes: snapshot.changes }),
+        host,
+        isOffsite,
+      }
       const known = listed.get(originalIdOf(snapshot))
       const here = known?.copies.find(each => (isOffsite ? each.isOffsite : each.host === host))
       if (here?.id === copy.id) continue // Two hosts listed the same bucket.
@@ -60,6 +66,14 @@ export function originalIdOf({ id, original }: Snapshot): string {
   return original ?? id
 }
 
+/**
+ * Returns the IDs of the restic snapshots that make up a snapshot, in the order in which to copy them. The
+ * changes come first, so that an interrupted copy never looks like a snapshot that had none.
+ */
+export function listResticIds({ id, changes }: Pick<Snapshot, 'id' | 'changes'>): string[] {
+  return changes === undefined ? [id] : [changes, id]
+}
+
 export function shortIdOf({ id }: Pick<Snapshot, 'id'>): string {
   return id.slice(0, SHORT_ID_LENGTH)
 }
@@ -84,5 +98,5 @@ export const SNAPSHOT_COLUMNS = ['ID', 'VOLUME', 'NUMBER', 'TIME', 'SIZE', 'LOCA
 function hasSameMetadata(a: Snapshot, b: Snapshot): boolean {
   const keys = ['volume', 'ip', 'generation', 'method', 'atMs', 'bytes'] as const
   const hasSameSequence = a.sequence === b.sequence || a.sequence === 0 || b.sequence === 0
-  return hasSameSequence && keys.every(key => a[key] === b[key])
+  return hasSameSequence && !a.changes === !b.changes && keys.every(key => a[key] === b[key])
 }

@@ -5,6 +5,7 @@ import { Problem, Snapshot } from './schema.ts'
 export const PIECE_BYTES = 512 * KIB
 
 const query = z.object({ application: params.text })
+const token = z.hex().length(64)
 
 export const BACKUP_ROUTES = {
   /**
@@ -18,12 +19,16 @@ export const BACKUP_ROUTES = {
     response: async () =>
       z.object({
         snapshots: z.array(Snapshot),
+        /** The latest snapshots that this host has written to its inbox on the backup host. */
+        inInbox: z.array(Snapshot).optional(),
         problems: z.array(Problem.extend({ task: z.string(), isTest: z.boolean().optional() })),
         /** The alerts about this application's data, as text. */
         warnings: z.array(z.string().max(4_000)).max(100),
-        /** Whether the application has data outside its volumes, which no snapshot contains. */
+        /** Whether the application has data outside its volumes that isn't backed up. */
         dataOutside: z.enum(['none', 'found', 'unknown']),
         isBusy: z.boolean(),
+        /** The tasks that are requested or running. */
+        pending: z.array(z.string()).optional(),
       }),
     responseBytesMax: 4 * MIB,
   },
@@ -37,12 +42,17 @@ export const BACKUP_ROUTES = {
   },
   /**
    * Asks this host to take its snapshots now. With `isPull`, asks it to pull snapshots from other hosts
-   * instead, and with `isVerify`, to restore its latest snapshots as a test.
+   * instead, and with `isVerify`, to restore its latest snapshots as a test. `beforeChangeOf` asks only for a
+   * snapshot of that volume.
    */
   'POST /internal/backups': {
     rights: ['socket', 'cluster'],
     isCommand: true,
-    query: query.extend({ isPull: params.flag, isVerify: params.flag }),
+    query: query.extend({
+      isPull: params.flag,
+      isVerify: params.flag,
+      beforeChangeOf: params.text.optional(),
+    }),
     response: async () => z.object({}),
   },
   /**
@@ -60,16 +70,20 @@ export const BACKUP_ROUTES = {
   },
   /**
    * Reads part of an encrypted file in the restic repository, or part of the listing of one of the
-   * repository's directories.
+   * repository's directories. The token selects this host's repository or the caller's inbox. With
+   * `isOutgoing`, reads a file that this host wants to add to its own inbox.
    */
   'GET /internal/backup-file': {
     rights: ['cluster'],
     isCommand: false,
     query: query.extend({
-      token: z.hex().length(64),
+      token,
+      isOutgoing: params.flag,
       path: z
         .string()
-        .regex(/^(config|(keys|index|snapshots)\/|(keys|index|snapshots|data)\/[0-9a-f]{64})$/),
+        .regex(
+          /^(config|(keys|locks|index|snapshots)\/|(keys|locks|index|snapshots|data)\/[0-9a-f]{64})$/,
+        ),
       offset: params.wholeNumber(),
       length: params.wholeNumber(z.int().max(PIECE_BYTES)),
     }),
@@ -83,5 +97,16 @@ export const BACKUP_ROUTES = {
       }),
     responseBytesMax: MIB,
     showsSecrets: true,
+  },
+  /** Asks this host to fetch a file from the caller, and to add it to the caller's inbox. Or removes a lock from it. */
+  'POST /internal/backup-file': {
+    rights: ['cluster'],
+    isCommand: false,
+    query: query.extend({
+      token,
+      path: z.string().regex(/^(config|(keys|locks|index|snapshots|data)\/[0-9a-f]{64})$/),
+      isUnlock: params.flag,
+    }),
+    response: async () => z.object({}),
   },
 } as const satisfies InternalRoutes

@@ -1,6 +1,5 @@
 /** Decides which volumes are backed up, how, and when. Does no I/O. */
 import { isBindMount, normalizePath } from '../../host/volumes/index.ts'
-import type { Engine } from '../../host/volumes/schema.ts'
 import type { Volume } from '../applications/schema.ts'
 import type { BackupSettings, Run, Snapshot } from './schema.ts'
 
@@ -26,6 +25,9 @@ const TIME_SHARE = 1 / 20
 /** The extra time, in addition to two backup intervals, before a backup counts as late. */
 const GRACE_MS = 300_000
 
+/** The volume name of the snapshots of everything that an application wrote outside its volumes on one host. */
+export const WRITTEN_FILES = 'written:ALL'
+
 /** The maximum tolerated difference between two hosts' clocks. */
 export const SKEW_MS_MAX = 300_000
 
@@ -39,17 +41,6 @@ export function isBackedUp(
 ): boolean {
   const isIn = (names: readonly string[]) => names.map(normalizePath).includes(volume)
   return !isIn(exclude) && (!isBindMount(volume) || isIn(include))
-}
-
-/**
- * Returns the time between two backups in milliseconds. It defaults to 15 minutes, or to one day for a
- * database that has to be paused.
- */
-export function resolveBackupIntervalMs(
-  engine: Engine,
-  { interval }: Pick<BackupSettings, 'interval'>,
-): number {
-  return interval ?? (engine === 'paused' ? DAY_MS : INTERVAL_MS)
 }
 
 /**
@@ -87,10 +78,10 @@ export function isBackupLate(
  * Returns the latest regular backup of the volume's current generation, or undefined if there is none.
  * @param snapshots Sorted newest first.
  */
-export function findLatestBackup(
-  snapshots: readonly Snapshot[],
+export function findLatestBackup<T extends Snapshot>(
+  snapshots: readonly T[],
   { name, ip, generation }: Pick<Volume, 'name' | 'ip' | 'generation'>,
-): Snapshot | undefined {
+): T | undefined {
   return snapshots.find(
     each => !each.reason && each.volume === name && each.ip === ip && each.generation === generation,
   )

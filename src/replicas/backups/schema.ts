@@ -18,9 +18,7 @@ export const backup = section({
   interval: duration
     .refine(ms => ms >= 60_000, 'must be at least 1m')
     .optional()
-    .describe(
-      'The interval between snapshots. Default: `15m`, or once a night for a database that has to be paused.',
-    ),
+    .describe('The interval between snapshots. Default: `15m`.'),
   exclude: volumes.describe(
     "Volumes to exclude from backups. The volume that the application's processes use is called `DATA_DIR`.",
   ),
@@ -79,6 +77,18 @@ export const BackupSettings = z.object({
    * repository.
    */
   sources: z.record(text, Password),
+  /**
+   * Which of the files that were written outside the volumes are backed up. They may contain secrets, so
+   * they only go to hosts that have the secrets of the service that wrote them. Absent if none are backed up.
+   */
+  written: z
+    .object({
+      /** The services whose secrets `copyHost` lacks. An empty name stands for all processes. */
+      excluded: z.array(text),
+      /** True if every host that can read `offsite` has the secrets of the other services. */
+      isUploaded: z.boolean(),
+    })
+    .optional(),
 })
 export type BackupSettings = z.output<typeof BackupSettings>
 
@@ -87,6 +97,11 @@ export const SnapshotId = z.hex().length(64)
 /** The contents of a volume at a point in time. */
 export const Snapshot = z.object({
   id: SnapshotId,
+  /**
+   * The ID of a second restic snapshot in the same repository, with the changes that were made while the
+   * files were copied. If it is set, the snapshot `id` is not consistent by itself.
+   */
+  changes: SnapshotId.optional(),
   /** The format that the snapshot was taken in. Absent if it is older than format 2. */
   format: count.optional(),
   /**
@@ -129,6 +144,17 @@ export const Snapshot = z.object({
 })
 export type Snapshot = z.output<typeof Snapshot>
 
+/** A snapshot that a host has written straight to its inbox on the backup host, or to `backup.repository`. */
+export const DirectSnapshot = Snapshot.extend({
+  place: z.enum(['inbox', 'bucket']),
+  /** Identifies the state of the files, as `Run.digest` does. */
+  digest: text,
+})
+export type DirectSnapshot = z.output<typeof DirectSnapshot>
+
+/** The contents of `linked/ID/snapshot.json`, which describes the repository that it is in. */
+export const LinkedSnapshot = z.object({ snapshot: Snapshot, password: Password })
+
 /** An entry in the shared state: the time of each volume's last copy, by the volume's name. */
 export const CopyTimes = z.record(z.string(), time)
 
@@ -159,6 +185,10 @@ export const Catalog = z.object({
   snapshots: z.array(Snapshot),
   runs: z.record(text, Run),
   bytes: z.number(),
+  /** The volumes that this host has no room to back up locally. */
+  lacksRoom: z.array(text).optional(),
+  /** The snapshots that this host has taken of those volumes, most recent first. */
+  direct: z.array(DirectSnapshot).optional(),
   /**
    * The state of `backup.repository`: a digest of its address (`place`), the snapshots that it should
    * contain, and when any of them were last found to be missing.
@@ -179,6 +209,14 @@ export function buildBackupPaths(stateDir: string, application: string) {
     catalog: `${directory}/catalog.json`,
     /** A directory with an empty file for each pinned snapshot, named after the snapshot's ID. */
     pinned: `${directory}/pinned`,
+    /** Like `pinned`, for the last snapshots from before a changed start. Each file has the volume's name. */
+    beforeChange: `${directory}/before-change`,
+    /** A repository for each host that backs up directly to this host, named after its address. */
+    inboxes: `${directory}/inboxes`,
+    /** A repository for each snapshot that came through an inbox, named after the snapshot's ID. */
+    linked: `${directory}/linked`,
+    /** The files that the backup host is fetching for this host's inbox. */
+    outgoing: `${directory}/work/outgoing`,
     lock: `${directory}/lock`,
     /** A restore touches this file while it waits for the lock. */
     waiting: `${directory}/waiting`,

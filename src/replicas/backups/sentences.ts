@@ -7,6 +7,9 @@ type VolumeAlertFields = {
   readonly place: string
   readonly atMs: number | undefined
 }
+/** Whether the files that a service wrote outside its volumes are backed up, and whether they leave their host. */
+export type WrittenFilesBackup = 'copied' | 'local' | 'none'
+
 export type BackupAlert = { readonly application: string } & (
   | ({ readonly code: 'backup-late' } & VolumeAlertFields)
   | { readonly code: 'backup-failed'; readonly task: string; readonly problem: string }
@@ -22,10 +25,11 @@ export type BackupAlert = { readonly application: string } & (
       readonly code: 'data-outside-volume'
       readonly service: string
       /**
-       * Examples of the files that aren't backed up. Undefined if the files are in `DATA_DIR`, which
-       * is only backed up on hosts that run a service with the `data` setting.
+       * Examples of the files. Undefined if the files are in `DATA_DIR`, which is only a volume on hosts
+       * that run a service with the `data` setting.
        */
       readonly paths: readonly string[] | undefined
+      readonly backup: WrittenFilesBackup
     }
   | {
       readonly code: 'data-host-silent'
@@ -67,7 +71,7 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
       say`${node} has too little disk space for the backup of ${application}`,
     description: ({ application, node }) =>
       say`${node} is skipping the backup of ${application}, because ${NO_ROOM}`,
-    next: 'Free some space, or add a large volume to backup.exclude',
+    next: 'Free some space, or add a large volume to backup.exclude. With a second host or backup.repository, a large volume needs no room for a local copy',
   },
   'backup-history-short': {
     ...BACKUP_ALERT_DEFAULTS,
@@ -146,11 +150,17 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
   'data-outside-volume': {
     ...BACKUP_ALERT_DEFAULTS,
     subject: ({ application, service }) => `${application}/${service}`,
-    summary: ({ application }) => say`${application} has data that is not backed up`,
-    description: ({ application, service, node, paths }) =>
-      paths
-        ? say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes, so this data has no backup`
-        : say`${application} wrote files to DATA_DIR on ${node}, but they have no backup, because no service on that host has the "data" setting`,
+    summary: ({ application }) => say`${application} has data outside its volumes`,
+    description: ({ application, service, node, paths, backup }) => {
+      const state = {
+        copied: say`They are backed up`,
+        local: say`They are backed up only on that host`,
+        none: say`They have NO BACKUP`,
+      }[backup]
+      return paths
+        ? say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes. ${state}, and the next release would start without them`
+        : say`${application} wrote files to DATA_DIR on ${node}, but no service on that host has the "data" setting. ${state}, and a restore does not put them back`
+    },
     next: ({ service, paths }) =>
       paths
         ? [

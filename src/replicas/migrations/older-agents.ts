@@ -1,6 +1,6 @@
 /**
- * Translates between this agent and agents of formats 0 and 1, which share a cluster with it during an
- * upgrade. Those agents don't say which format they have.
+ * Translates between this agent and agents of earlier formats, which share a cluster with it during an
+ * upgrade. Agents of formats 0 and 1 don't say which format they have.
  */
 import { isDeepStrictEqual } from 'node:util'
 import * as z from 'zod'
@@ -17,7 +17,9 @@ const BACKUPS = '/internal/backups'
 const FORMAT_PROBE = { method: 'POST', path: '/internal/probe-log', body: {} }
 
 const Snapshots = z.looseObject({
-  snapshots: z.array(z.looseObject({ reason: z.unknown().optional() })),
+  snapshots: z.array(
+    z.looseObject({ reason: z.unknown().optional(), changes: z.unknown().optional() }),
+  ),
 })
 const Volumes = z.object({ volumes: z.array(z.looseObject({ state: z.string() })) })
 const Report = z.looseObject({ format: z.int().optional() })
@@ -69,8 +71,8 @@ export class OlderAgents implements Translator {
     const response = await handle(request)
     if (response.status !== 200 || method !== 'GET') return response
     if (path === ADDRESS_REPORT) return { ...response, body: this.#toReport(response.body) }
-    return path === BACKUPS && !query.has('format')
-      ? { ...response, body: withoutDirectorySnapshots(response.body) }
+    return path === BACKUPS
+      ? { ...response, body: withoutUnreadableSnapshots(response.body, Number(query.get('format'))) }
       : response
   }
 
@@ -110,10 +112,18 @@ function convertBackupReport(body: unknown): unknown {
   )
 }
 
-/** Format 0 rejects a list that has a directory snapshot in it, and would then pull no backup at all. */
-function withoutDirectorySnapshots(body: unknown): unknown {
+/**
+ * Format 0 rejects a list that has a directory snapshot in it, and would then pull no backup at all. Formats
+ * before 3 would pull a snapshot without its changes.
+ * @param format the caller's format, or 0 if it doesn't say
+ */
+function withoutUnreadableSnapshots(body: unknown, format: number): unknown {
   const report = Snapshots.parse(body)
-  return { ...report, snapshots: report.snapshots.filter(({ reason }) => reason === undefined) }
+  const snapshots = report.snapshots.filter(
+    ({ reason, changes }) =>
+      (format >= 2 || reason === undefined) && (format >= 3 || changes === undefined),
+  )
+  return { ...report, snapshots }
 }
 
 /** Format 0 also listed its set-aside directories and its backup repository. */

@@ -20,7 +20,7 @@ import {
 import { loadResponseSchema } from '../../../src/cluster/api/server.ts'
 import { toStoredRelease } from '../../../src/replicas/applications/index.ts'
 import { applicationPaths } from '../../../src/replicas/applications/schema.ts'
-import { derivePullToken } from '../../../src/replicas/backups/drivers/pull.ts'
+import { deriveToken } from '../../../src/replicas/backups/drivers/pieces.ts'
 import { Repository } from '../../../src/replicas/backups/drivers/repository.ts'
 import { ALL_ROUTES } from '../../../src/agent/routes.ts'
 import { askPeer } from '../../support/ask-peer.ts'
@@ -265,7 +265,13 @@ async function useBackups(lb: string, ip: string): Promise<void> {
   await ask(lb, 'GET /internal/backups', { application })
   await ask(lb, 'GET /internal/backup-hosts', { application })
   await ask(lb, 'GET /internal/offsite-backups', { application })
-  const piece = { application, token: derivePullToken(password), path: 'keys/', offset: 0, length: 100 }
+  const piece = {
+    application,
+    token: deriveToken('pull', password),
+    path: 'keys/',
+    offset: 0,
+    length: 100,
+  }
   const keys = [Buffer.from(cluster.encrypt, 'base64')] as const
   const { body } = await askPeer(
     'lb',

@@ -62,7 +62,7 @@ test('a restore asks for confirmation, uses another copy if one is damaged, and 
   await muster(0, 'backup')
   write(2, 'newer')
   expect(await restore(2)).toMatch(/as it was at .* ago[^]*--accept \w+\nNothing was changed/)
-  expect(await restore(2, '--time', '1h')).toContain('none of the reachable snapshots')
+  expect(await restore(2, '--time', '1h')).toContain('none of the snapshots on the host with the data')
   const damage = 'find backups/restic/data -type f -exec shred -x -n 1 {} +'
   on(2, damage)
   const output = await restore(0, '--yes')
@@ -116,7 +116,7 @@ test('an import without the paths in "data" is refused (V38)', async () => {
   write(2, 'kept')
   const directory = folderWith({ 'one/uploads/page': 'imported', 'two/page': '' })
   expect(await muster(1, 'volumes', 'import', 'DATA_DIR', directory, '--yes')).toMatch(
-    /looks for db and uploads[^]*one two/,
+    /looks for: db uploads[^]*one two/,
   )
   expect(pageOn(2)).toBe('kept')
 })

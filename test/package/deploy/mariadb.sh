@@ -2,6 +2,7 @@
 # The entrypoint of the image that the tests build from Debian's MariaDB package. It uses the same volume and
 # environment variables as the official image.
 set -eu
+case $1 in -*) set -- mariadbd "$@" ;; esac
 [ "$1" = mariadbd ] || exec "$@"
 install -d -o mysql -g mysql /run/mysqld /var/lib/mysql
 if [ ! -e /var/lib/mysql/set-up ]; then

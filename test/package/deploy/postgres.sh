@@ -11,6 +11,13 @@ if [ "$(id -u)" = 0 ]; then
   exec setpriv --reuid postgres --regid postgres --init-groups sh "$0" "$@"
 fi
 if [ ! -e "$PGDATA/PG_VERSION" ]; then
+  # From version 18 on, the official image creates no database next to an older one, or if the old mount point is in use.
+  if [ "$PGDATA" = "/var/lib/postgresql/${PG_MAJOR:-}/docker" ]; then
+    for old in /var/lib/postgresql /var/lib/postgresql/data /var/lib/postgresql/*/docker; do
+      [ ! -s "$old/PG_VERSION" ] || { echo "Error: there is data of another version in $old" >&2 && exit 1; }
+    done
+    ! mountpoint -q /var/lib/postgresql/data || { echo 'Error: mount the volume at /var/lib/postgresql' >&2 && exit 1; }
+  fi
   user=${POSTGRES_USER:-postgres}
   echo "${POSTGRES_PASSWORD:?}" >/tmp/password
   initdb --no-sync --encoding UTF8 --pwfile /tmp/password --username "$user"

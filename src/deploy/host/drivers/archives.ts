@@ -10,12 +10,12 @@ import {
   dumpWithPrivateServer,
   dumpRunningServer,
   createArchiveSource,
+  fitPostgresMounts,
   supportsSqlDump,
   measureDirectoryUsage,
   packFiles,
-  packLiveFiles,
+  packLiveVolume,
   type Source,
-  withContainerPaused,
 } from '../../../host/volumes/index.ts'
 import {
   type ApplicationStorage,
@@ -24,6 +24,8 @@ import {
   readReleaseIfAny,
   readSavedApplication,
   findDatabaseServer,
+  saveWritesInMemory,
+  toLiveVolume,
 } from '../../../replicas/applications/index.ts'
 import { applicationPaths } from '../../../replicas/applications/schema.ts'
 import {
@@ -112,13 +114,17 @@ async function openVolumeForExport(
     throw new Error(`Muster cannot read ${volume}, because it is managed by another volume driver`)
   if (isStopped) await volumes.assertNoWriter(volume)
   const bytes = await measureDirectoryUsage(directory)
+  if (!isStopped) await saveWritesInMemory(stores, volume, signal)
+  const { directory: disk } = applicationPaths(stores.stateDir, stores.application)
+  // The copy, and as much again for the changes.
+  const hasRoom = !isStopped && new Disk(disk, 'a temporary copy').hasRoomFor(2 * bytes)
   const chunks = isStopped
     ? packFiles(directory, { signal })
-    : streamFromTemporaryCopy(stores, volume, signal, {
-        fill: async (copy, watched) =>
-          running && withContainerPaused(running, () => copyFiles(directory, copy, watched)),
-        read: copy => (running ? packFiles(copy, { signal }) : packLiveFiles(directory, copy, signal)),
-      })
+    : packLiveVolume(
+        volumes,
+        { directory, files: toLiveVolume(stores, volume, directory), hasRoom },
+        signal,
+      )
   return { format: 'tar', chunks, ...(Number.isFinite(bytes) && { bytes }) } as const
 }
 
@@ -149,7 +155,7 @@ async function copySnapshot(
   else
     await restoreFiles(
       stores,
-      { id: snapshot.id, offsite: findOffsiteLocation(stores, snapshot) },
+      { ...snapshot, offsite: findOffsiteLocation(stores, snapshot) },
       files,
       signal,
     )
@@ -157,7 +163,7 @@ async function copySnapshot(
 
 function readSnapshotDump(stores: StorageWithRepository, snapshot: SnapshotCopy, signal: AbortSignal) {
   return readDump(
-    findOffsiteLocation(stores, snapshot) ?? stores.repository.location,
+    findOffsiteLocation(stores, snapshot) ?? stores.repository.locate(snapshot.id),
     snapshot.id,
     signal,
   )
@@ -188,5 +194,6 @@ function findServerForDump(
   ]
   const found = releases.map(release => findDatabaseServer(volume, release)).find(Boolean)
   if (found === undefined || !supportsSqlDump(found.engine)) return undefined
-  return toPrivateServer(application, { ...found.service, ...(image && { image }) }, found.engine)
+  const service = { ...found.service, ...(image && { image }) }
+  return toPrivateServer(application, { ...service, volumes: fitPostgresMounts(service) }, found.engine)
 }

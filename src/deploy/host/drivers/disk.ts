@@ -81,10 +81,15 @@ export class Disk {
     await commandSucceeds(['sh', '-c', script, this.#ballast, String(inodes), String(bytes)])
   }
 
-  /** Throws if writing this many bytes would leave less than the reserve free. */
+  /** Returns true if writing this many bytes would leave the reserve free. */
+  hasRoomFor(bytes: number): boolean {
+    return this.#readFreeBytes() - bytes >= this.#reserveBytes
+  }
+
+  /** Throws unless `hasRoomFor` returns true. */
   assertFreeSpace(bytes: number): void {
     const free = this.#readFreeBytes()
-    if (free - bytes < this.#reserveBytes)
+    if (!this.hasRoomFor(bytes))
       throw this.#createDiskFullError(
         `needs ${formatBytes(bytes + this.#reserveBytes)}, but only ${formatBytes(free)} is free`,
       )

@@ -52,6 +52,7 @@ export async function inspectVolumes(
         newImage &&
         (copied.includes(name) ? 0 : await volumes.measureMissingSpaceForCopy(state, 'staging')),
       sharedWith: listApplicationsSharingPath(storage, name),
+      unservedCopyOf: volumes.readUnserved(name),
       credentials: record?.credentials,
       bytes: Number.isFinite(bytes) ? bytes : undefined,
       postgresMajor: newImage && directory && (await readPostgresMajorVersion(directory)),

@@ -66,6 +66,7 @@ import {
   LocalTree,
   type TreeReceiver,
 } from '../../protocol/drivers/tree.ts'
+import { detectRegeneratedFiles } from './second-start.ts'
 import { Transfers } from './volume-transfers.ts'
 import { toReleasePart, TreeStore } from './tree-store.ts'
 import { resetUnusedVolume } from './volume-copies.ts'
@@ -283,6 +284,14 @@ export class HostFiles {
     const { trees = [], writableLayer } = release
     const layers = writableLayer === undefined ? [] : [this.paths.layer(writableLayer)]
     return [...trees.map(this.paths.tree), ...layers].every(path => existsSync(path))
+  }
+
+  /** See `second-start.ts`. */
+  async detectRegeneratedFiles(work: Work & { readonly socket: string }): Promise<void> {
+    const release = readRunningRelease(this.#stateDir, this.#application)
+    if (release?.writableLayer === undefined) return
+    const options = { ...work, storage: this.data, layers: this.#layers, user: this.#getUser() }
+    await detectRegeneratedFiles(release, this.trees.open(findAppTreeName(release)), options)
   }
 
   /** Kills any remaining processes of the application. Its services must already be stopped. */

@@ -13,6 +13,7 @@ import {
   messageOf,
   parseHostPort,
   poll,
+  shell,
   sleep,
   enableAndStartMusterUnit,
   systemClock,
@@ -297,6 +298,8 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
       ip: (await fetchHostReport(context)).ip,
     }),
   backUp,
+  detectRegenerated: async (_, context) =>
+    (await context.host.getFiles()).detectRegeneratedFiles(context),
   pullImages: async (request, context) =>
     (await context.host.getFiles()).transfers.pullImages(request, context),
   stage: async (request, context) => (await context.host.getFiles()).transfers.stage(request, context),
@@ -402,6 +405,7 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
       password: repository.password,
       settings: repository.readSettings(),
       snapshots,
+      direct: repository.catalog.direct,
     },
     joinList: readJoinList(),
     members: members.map(({ name, address, status, tags }) => ({
@@ -639,26 +643,37 @@ async function snapshots(_: unknown, { application, socket }: OperationContext) 
   )
 }
 
-async function backUp({ volume }: RequestFor<'backUp'>, context: OperationContext): Promise<void> {
+async function backUp(
+  { volume, isForever }: RequestFor<'backUp'>,
+  context: OperationContext,
+): Promise<void> {
   const { application, socket, signal } = context
   const { stateDir, ip } = await fetchHostReport(context)
-  const repository = new Repository(stateDir, application)
-  const settings = repository.readSettings()
+  const settings = new Repository(stateDir, application).readSettings()
   if (settings === undefined || !isBackedUp(volume, settings)) return
-  await apiRequest(socket, 'POST /internal/backups', { application, isPull: false })
+  await apiRequest(socket, 'POST /internal/backups', { application, beforeChangeOf: volume })
+  const task = `snapshot of ${volume}`
   const read = () => apiRequest(socket, 'GET /internal/backups', { application })
-  const report = await poll(() => read().then(now => !now.isBusy && now), { pauseMs: 300, signal })
+  const report = await poll(() => read().then(now => !now.pending?.includes(task) && now), {
+    pauseMs: 100,
+    signal,
+  })
   signal.throwIfAborted()
-  const problem = report?.problems.find(({ task }) => task === `snapshot of ${volume}`)?.text
-  const latest = report?.snapshots.find(
-    each => each.volume === volume && each.ip === ip && !each.reason,
+  const repository = new Repository(stateDir, application)
+  const { snapshots: local, lacksRoom = [] } = repository.catalog
+  const isDirect = lacksRoom.includes(volume)
+  const latest = (isDirect ? report?.inInbox : local)?.find(
+    each => each.volume === volume && each.ip === ip,
   )
+  const problem = report?.problems.find(each => each.task === task)?.text
   if (problem !== undefined || latest === undefined)
     throw new Error(
-      `the backup of ${volume} failed: ${problem ?? 'it has no snapshot'}\nTo continue without a backup, add that volume to backup.exclude`,
+      `the backup of ${volume} failed: ${problem ?? (isDirect ? 'the disk has no room for it' : 'it has no snapshot')}`,
     )
-  await repository.pin(latest.id)
-  context.onLine(`the volume ${volume} was backed up to the pinned snapshot ${shortIdOf(latest)}`)
+  if (!isDirect) await (isForever ? repository.pin(latest.id) : repository.pinBeforeChange(latest))
+  context.onLine(
+    `the volume ${volume} was backed up. To return to that data later: ${shell`muster restore --snapshot ${shortIdOf(latest)}`}`,
+  )
 }
 
 /**

@@ -39,6 +39,7 @@ import {
   type ApplicationStorage,
   isWrittenFilesVolume,
   findLastLayer,
+  LAYER_PARTS,
   listLayerDirectories,
   type DeclaredPathsByService,
   NO_PATHS,
@@ -69,8 +70,6 @@ export interface SetAsideOptions {
 type Directories = Readonly<Record<string, AppDirectory>>
 
 const SQLITE_SUFFIXES = ['', '-wal', '-shm', '-journal']
-/** Maps each path prefix in a writable layer to the snapshot directory in which its files are saved. */
-const LAYER_PARTS: Readonly<Record<string, string>> = { '': 'code', '~/': 'home', '/tmp/': 'tmp' }
 /**
  * The size limits for a snapshot of caches, logs and temporary files. If the files don't all fit, the
  * smallest are saved.

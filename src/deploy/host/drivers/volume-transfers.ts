@@ -3,6 +3,7 @@
  * Most of the work is delegated to `host/volumes`.
  */
 import { mkdirSync } from 'node:fs'
+import { posix } from 'node:path'
 import { PassThrough } from 'node:stream'
 import { pullImage } from '../../../base/docker/index.ts'
 import type { FileLock } from '../../../base/tools/index.ts'
@@ -10,7 +11,7 @@ import { toShortName } from '../../../cluster/tags/tags.ts'
 import {
   createArchiveSource,
   DATA_DIR,
-  listAppendOnlyFiles,
+  listRedisDataFiles,
   createVolumeCopySource,
   createWrittenFilesSource,
   isDatabaseServerMount,
@@ -147,15 +148,17 @@ export class Transfers {
     await this.#takeLock(work)
     const release = importFor === undefined ? undefined : this.#readRelease(importFor)
     const owner = release && (await this.#resolveImportUser(volume, release))
+    const { directory: current } = await this.#stores.volumes.inspect(volume)
+    const layout = release && {
+      expected: listExpectedPaths(volume, release),
+      names: listDirectoryNames(volume, release),
+      current,
+    }
     const stream = new PassThrough().on('error', () => undefined)
     const stop = new AbortController()
     const staged = this.#stage(
       volume,
-      createArchiveSource(
-        { format, chunks: stream },
-        owner,
-        release && listExpectedPaths(volume, release),
-      ),
+      createArchiveSource({ format, chunks: stream }, owner, layout),
       stop.signal,
     )
     staged.catch(() => undefined) // the next call to `write` reports the error
@@ -177,7 +180,7 @@ export class Transfers {
   }
 
   async verifyStagedVolumes(
-    { id, volumes, release: releaseId }: RequestFor<'verify'>,
+    { id, volumes, restored, release: releaseId }: RequestFor<'verify'>,
     work: Work,
   ): Promise<void> {
     if (volumes.length > 0) await this.#takeLock(work)
@@ -191,7 +194,12 @@ export class Transfers {
       const found = findDatabaseServer(first, release)
       if (found === undefined) continue
       const server = toPrivateServer(this.#stores.application, found.service, found.engine)
-      const verify = (signal: AbortSignal) => this.#replacement.verify(server, serverVolumes, signal)
+      const verify = (signal: AbortSignal) =>
+        this.#replacement.verify(
+          { ...server, setsPasswords: restored.includes(first) },
+          serverVolumes,
+          signal,
+        )
       const disk = this.#disks.get(first)
       await (disk
         ? new Disk(disk, 'the data').runWithSpaceCheck(work.signal, verify)
@@ -344,10 +352,17 @@ export class Transfers {
 /** Returns the paths in a volume at which the release's services look for their data, if they are known. */
 function listExpectedPaths(volume: string, release: Release): string[] {
   const server = findDatabaseServer(volume, release)?.service
-  if (volume !== DATA_DIR) return server ? listAppendOnlyFiles(server) : []
+  if (volume !== DATA_DIR) return server ? listRedisDataFiles(server) : []
   const users = (release.volumes ?? []).flatMap(({ name, users: all }) => (name === volume ? all : []))
   // A service with `data: true` chooses its paths by itself.
   return users.some(({ paths }) => paths.length === 0)
     ? []
     : [...new Set(users.flatMap(({ paths }) => paths))]
+}
+
+/** Returns the names by which an operator knows a volume's directory: its own name and those of its mount points. */
+function listDirectoryNames(volume: string, { settings }: Release): string[] {
+  const mounts = Object.values(settings.services).flatMap(service => service.mounts ?? [])
+  const targets = mounts.flatMap(mount => (mount.volume === volume ? mount.target : []))
+  return [volume, ...targets].map(path => posix.basename(path))
 }

@@ -95,6 +95,26 @@ export class WritableLayers {
     }
   }
 
+  /** Creates a layer that hides the application's data. Disposing of the result deletes the layer. */
+  async createScratchLayer(
+    id: string,
+    tree: LocalTree,
+    user: Account,
+  ): Promise<AsyncDisposable & { path: string }> {
+    await this.createEmptyLayer(id, tree, user, false)
+    const path = realpathSync(this.#paths.layer(id))
+    // `aside` tells `prune` that the layer has nothing to save, in case this process is killed.
+    for (const name of ['aside', 'data']) mkdirSync(`${path}/${name}`)
+    chownSync(`${path}/data`, user.uid, user.gid)
+    return {
+      path,
+      [Symbol.asyncDispose]: async () => {
+        rmSync(this.#paths.layer(id), { force: true })
+        await deleteLayer(path)
+      },
+    }
+  }
+
   /**
    * Turns each path of the `data` setting into a symlink that points into `DATA_DIR`.
    * @param moved the paths that will later receive the application's existing files. Unlike the other

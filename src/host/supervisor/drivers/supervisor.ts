@@ -11,7 +11,7 @@ import {
 import { findMissingInstances, listProcessRecordKeys } from '../adoption.ts'
 import type { StopUrgency } from '../grace-period.ts'
 import { mayReplace, ReplaceBackoff } from '../replace-policy.ts'
-import { findAgeIfMemoryLimitRecurred, type ReplaceCause } from '../replacement.ts'
+import { findAgeIfMemoryLimitRecurred, isFailureCause, type ReplaceCause } from '../replacement.ts'
 import {
   type ServiceOwner,
   PRE_DEPLOY_SUFFIX,
@@ -26,6 +26,7 @@ import type { OutdatedReason } from '../steps.ts'
 import { WantedServices } from '../wanted-services.ts'
 import type { CommandRun } from './command-run.ts'
 import { CommandRuns } from './command-runs.ts'
+import { wasRecentlyFrozen } from './freezer.ts'
 import { Instances, type OutputLine } from './instances.ts'
 import type { StopOptions, SupervisorDeps } from './options.ts'
 import { startLogCleanup, startPortTakeoverCheck } from './periodic-tasks.ts'
@@ -322,6 +323,10 @@ export class Supervisor implements AsyncDisposable {
   replace(instanceId: string, cause: ReplaceCause): boolean {
     const service = this.#instances.findByInstanceId(instanceId)
     if (service === undefined || this.#isStopping(service.owner)) return false
+    const { applicationFolder } = service.spec
+    const isExcused =
+      applicationFolder && wasRecentlyFrozen(applicationFolder, this.#deps.clock.wallMs())
+    if (isExcused && isFailureCause(cause)) return false
     const all = this.#instances.all()
     if (!mayReplace(service, cause, all, this.#replaceBackoff, this.#deps.clock.nowMs())) return false
     const { name, pid } = service.status

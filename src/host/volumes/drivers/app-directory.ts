@@ -66,9 +66,11 @@ export interface Confinement extends Omit<RunOptions, 'cwd' | 'killSignal'> {
    * because the program can't see their files.
    */
   readonly ignoresMounts?: boolean
+  /** If true, the program can use the host's network. */
+  readonly hasNetwork?: boolean
 }
 
-const NAMESPACES = ['--mount', '--pid', '--net', '--ipc', '--fork', '--kill-child']
+const NAMESPACES = ['--mount', '--pid', '--ipc', '--fork', '--kill-child']
 const PATH = '/usr/bin:/usr/sbin:/bin:/sbin:/usr/local/bin'
 
 /**
@@ -81,7 +83,14 @@ const PATH = '/usr/bin:/usr/sbin:/bin:/sbin:/usr/local/bin'
  * @throws ProgramError, or the abort reason of `options.signal`
  */
 export async function runConfined(command: readonly string[], options: Confinement): Promise<string> {
-  const { read = {}, write = {}, capabilities = [], ignoresMounts = false, ...others } = options
+  const {
+    read = {},
+    write = {},
+    capabilities = [],
+    ignoresMounts = false,
+    hasNetwork,
+    ...others
+  } = options
   const directories = [...Object.values(read), ...Object.values(write)]
   if (!ignoresMounts) for (const directory of directories) assertNoMountInside(directory)
   const mounts = (mode: string, all: typeof read) =>
@@ -94,6 +103,7 @@ export async function runConfined(command: readonly string[], options: Confineme
   const script = buildScriptCommand(
     'confine.sh',
     ['-all', ...[...FILE_CAPABILITIES, ...capabilities].map(name => `+${name}`)].join(','),
+    hasNetwork ? 'network' : '',
     ...mounts('ro', read),
     ...mounts('rw', write),
     '--',
@@ -102,7 +112,7 @@ export async function runConfined(command: readonly string[], options: Confineme
   // Don't let the program inherit the agent's protection from the OOM killer. Its memory use depends on
   // the application's files, so an application could make it use any amount of memory.
   const prefix = [...buildOomScorePrefix(OOM_SCORES.build), 'setpriv', '--pdeathsig', 'KILL']
-  return await run([...prefix, 'unshare', ...NAMESPACES, ...script], {
+  return await run([...prefix, 'unshare', ...NAMESPACES, ...(hasNetwork ? [] : ['--net']), ...script], {
     failure: 'a file operation failed:',
     ...others,
     env: { ...options.env, PATH, HOME: '/', LC_ALL: 'C' },

@@ -3,6 +3,7 @@
  * replaced.
  * @module-tag root
  */
+import { createReadStream } from 'node:fs'
 import { describe, expect, onTestFinished, test } from 'vitest'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import {
@@ -22,6 +23,7 @@ import { copyFiles } from './confined-files.ts'
 import { VolumeGuard } from './guard.ts'
 import { Replacement, type Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
+import { AppDirectory } from './app-directory.ts'
 import { createArchiveSource, createVolumeCopySource, createWrittenFilesSource } from './sources.ts'
 import { VolumeLostError } from './application-volumes.ts'
 
@@ -102,6 +104,8 @@ describe.for([
   })
 })
 
+const LAYOUT = { expected: ['shop.db', 'uploads'], names: [], current: undefined }
+
 test('an application may empty its own volume (V15)', async () => {
   const { sh, start } = await makeHost()
   sh('rm data/page')
@@ -160,7 +164,7 @@ test.for([
   async ([, names, tree]) => {
     const { root, replace } = await makeHost()
     const chunks = chunksOf(buildTar(names.map(name => ({ name, text: 'x' }))))
-    await replace(createArchiveSource({ format: 'tar', chunks }, undefined, ['shop.db', 'uploads']))
+    await replace(createArchiveSource({ format: 'tar', chunks }, undefined, LAYOUT))
     expect(readTree(`${root}/data`)).toEqual(tree)
   },
 )
@@ -174,13 +178,52 @@ test.for([
     const { root, replace } = await makeHost()
     const before = readTree(`${root}/data`)
     const chunks = chunksOf(buildTar(names.map(name => ({ name, text: 'x' }))))
-    const source = createArchiveSource({ format: 'tar', chunks }, undefined, ['shop.db', 'uploads'])
-    await expect(replace(source)).rejects.toThrow(
-      new RegExp(`looks for shop.db and uploads[^]*${found}`),
-    )
+    const source = createArchiveSource({ format: 'tar', chunks }, undefined, LAYOUT)
+    await expect(replace(source)).rejects.toThrow(new RegExp(`looks for: shop.db uploads[^]*${found}`))
     expect(readTree(`${root}/data`)).toEqual(before)
   },
 )
+
+test.for([
+  [
+    'a top directory with the name of the volume is left out',
+    'mkdir photos; touch photos/a; tar -c photos',
+    ['a'],
+  ],
+  [
+    'a directory that the volume has too is kept',
+    'mkdir 2026; touch 2026/a; tar -c 2026',
+    ['2026', '2026/a'],
+  ],
+  [
+    "an archive of a directory's contents is taken as it is",
+    'mkdir photos; touch photos/a; tar -c .',
+    ['photos', 'photos/a'],
+  ],
+  [
+    'the files that macOS adds are dropped',
+    String.raw`mkdir photos __MACOSX; touch photos/a photos/.DS_Store photos/._own; printf '\0\5\26\7' | tee photos/._a >._photos; tar -c ._photos photos __MACOSX`,
+    ['._own', 'a'],
+  ],
+  [
+    'any other top directory is refused',
+    'mkdir backup; touch backup/a; tar -c backup',
+    /only contains the directory backup/,
+  ],
+] as const)('in an import for a container, %s (V38)', async ([, pack, wanted]) => {
+  const { root, sh, replace } = await makeHost()
+  sh(`mkdir data/2026 source; cd source; { ${pack}; } >../import.tar`)
+  const layout = { expected: [], names: ['photos'], current: new AppDirectory(`${root}/data`) }
+  const imported = replace(
+    createArchiveSource(
+      { format: 'tar', chunks: createReadStream(`${root}/import.tar`) },
+      undefined,
+      layout,
+    ),
+  )
+  if (wanted instanceof RegExp) await expect(imported).rejects.toThrow(wanted)
+  else expect(await imported.then(() => Object.keys(readTree(`${root}/data`)).sort())).toEqual(wanted)
+})
 
 test("a bind mount's contents can only be replaced while it is empty (V17)", async () => {
   const { root, sh, volumes, replacement, commit, replace } = await makeHost()

@@ -2,6 +2,7 @@
  * Manages the volumes of one application on this host, and the metadata about them in `records.json`.
  * Used by both the agent and `muster receive`.
  */
+import { hash } from 'node:crypto'
 import {
   type BigIntStats,
   chmodSync,
@@ -11,6 +12,7 @@ import {
   readFileSync,
   realpathSync,
   statSync,
+  unlinkSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
 import { isDeepStrictEqual } from 'node:util'
@@ -226,14 +228,19 @@ export class Volumes {
     return await this.inspect(name)
   }
 
+  /** Lists the running containers that can write to the volume. */
+  async listWriters(name: string) {
+    return name === DATA_DIR
+      ? []
+      : await listWritingContainers(this.docker, this.resolveMountSource(name))
+  }
+
   /**
    * Returns the name of a running container that can write to the volume, or undefined if there is
    * none. Processes aren't checked, because a deploy kills them.
    */
   async findWriter(name: string): Promise<string | undefined> {
-    const [writer] =
-      name === DATA_DIR ? [] : await listWritingContainers(this.docker, this.resolveMountSource(name))
-    return writer?.Name.slice(1)
+    return (await this.listWriters(name))[0]?.Name.slice(1)
   }
 
   /** Throws if a running container can write to the volume. */
@@ -243,6 +250,25 @@ export class Volumes {
       throw new Error(
         `the container ${writer} still uses the volume ${name}. Stop the container, and try again`,
       )
+  }
+
+  /**
+   * Notes that a volume's contents are a copy of a snapshot, until `markServed` is called. As long as no
+   * service has become ready on the copy, the snapshot lacks no write that was confirmed to a client.
+   */
+  async markUnserved(name: string, snapshotId: string): Promise<void> {
+    await writeFileAtomic(this.#unservedPath(name), snapshotId)
+  }
+
+  /** Doesn't wait and needs no disk space, so that it can be called before a service gets requests. */
+  markServed(name: string): void {
+    if (existsSync(this.#unservedPath(name))) unlinkSync(this.#unservedPath(name))
+  }
+
+  /** Returns the snapshot's ID from `markUnserved`, unless a service has become ready on the volume since. */
+  readUnserved(name: string): string | undefined {
+    const path = this.#unservedPath(name)
+    return existsSync(path) ? readFileSync(path, 'utf8') : undefined
   }
 
   /** Changes a volume's record, if it has one. */
@@ -389,6 +415,10 @@ export class Volumes {
     if (lock === undefined)
       throw new Error(`another process is holding the lock ${this.#root}/records.lock`)
     await writeFileAtomic(`${this.#root}/records.json`, JSON.stringify(change(this.readRecords())))
+  }
+
+  #unservedPath(name: string): string {
+    return `${this.#root}/unserved-${hash('sha256', name)}`
   }
 
   #findAccount() {

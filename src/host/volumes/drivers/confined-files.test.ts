@@ -19,6 +19,7 @@ import {
   volumesIn,
   writeFiles,
 } from '../../../../test/support/volume-host.ts'
+import { idleFiles } from '../../../../test/support/live-files.ts'
 import { listProcessIds } from '../../../base/tools/drivers/process-identity.ts'
 import { DATA_DIR } from '../mounts.ts'
 import { AppDirectory, runConfined } from './app-directory.ts'
@@ -30,7 +31,7 @@ import {
   packFiles,
   unpackFiles,
 } from './confined-files.ts'
-import { packLiveFiles } from './live-files.ts'
+import { packLiveVolume } from './live-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { Replacement } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
@@ -43,6 +44,14 @@ const SECRET = 'SQLite format 3\0top secret'.padEnd(512)
  * Creates a host with an application and a neighboring application. Both run as the same user, so only
  * the confinement protects the neighbor's files.
  */
+function packLive(directory: AppDirectory) {
+  return packLiveVolume(
+    volumesIn(folderWith({})),
+    { directory, files: idleFiles(directory), hasRoom: true },
+    signal,
+  )
+}
+
 function makeHost() {
   const root = folderWith({ 'outside/root-only/secret': SECRET })
   const sh = shellIn(root)
@@ -98,7 +107,7 @@ describe("an application's files", () => {
 
     await copyFiles(data, makeEmpty('copied'))
     await unpackFiles(packFiles(data), makeEmpty('packed'))
-    await unpackFiles(packLiveFiles(data, makeEmpty(), signal), makeEmpty('live'))
+    await unpackFiles(packLive(data), makeEmpty('live'))
     for (const copy of ['copied', 'packed', 'live']) expect(readTree(`${root}/${copy}`)).toEqual(tree)
     for (const path of ['link/', 'link/secret', '../outside'])
       expect(await leakedBy(packFiles(data, { paths: [path] }))).not.toContain('top secret')
@@ -174,7 +183,7 @@ describe("an application's files", () => {
       sh(`cd ${name}; find . -printf '%p %y %m %U %n %l %Ts\n' | sort; du -sm`)
     await copyFiles(data, makeEmpty('copied'))
     await unpackFiles(packFiles(data), makeEmpty('packed'))
-    await unpackFiles(packLiveFiles(data, makeEmpty(), signal), makeEmpty('live'))
+    await unpackFiles(packLive(data), makeEmpty('live'))
     for (const copy of ['copied', 'packed', 'live'])
       expect(describeFiles(copy), copy).toBe(describeFiles('data'))
   })
@@ -236,7 +245,7 @@ test('a path that is too long to copy makes a live export fail, instead of being
   const { sh, data, makeEmpty } = makeHost()
   sh('cd data; name=$(printf %0250d); for _ in {1..17}; do mkdir $name; cd $name; done; echo x >page')
   onTestFinished(() => renameOrDelete({ delete: data }))
-  await expect(textOf(packLiveFiles(data, makeEmpty(), signal))).rejects.toThrow('too long')
+  await expect(textOf(packLive(data))).rejects.toThrow('too long')
 })
 
 test('a confined program is killed when its caller dies', async () => {

@@ -157,6 +157,27 @@ export async function findSqliteFiles(
 }
 
 /**
+ * Returns the SHA-256 digests of those `paths` that are regular files, by path.
+ * @param paths relative to `directory`
+ */
+export async function digestFiles(
+  directory: AppDirectory,
+  paths: readonly string[],
+): Promise<Map<string, string>> {
+  if (paths.length === 0) return new Map()
+  const script = `cd /files; xargs -0 sh -c 'find "$@" -maxdepth 0 -type f -exec sha256sum -z {} +' find 2>/dev/null || :`
+  const output = await runConfined(['nice', 'sh', '-c', script], {
+    ...SCAN_OPTIONS,
+    read: { '/files': directory },
+    input: toNulTerminatedList(paths.map(path => `./${path}`)),
+    signal: AbortSignal.timeout(SCAN_TIMEOUT_MS),
+  })
+  return new Map(
+    output.matchAll(/(\w{64}) {2}\.\/([^\0]*)\0/g).map(([, digest = '', path = '']) => [path, digest]),
+  )
+}
+
+/**
  * Returns the major version of the PostgreSQL data in a directory, or undefined unless the directory
  * contains the data of exactly one server.
  */

@@ -1,9 +1,21 @@
 /** Reads a volume's files consistently while its services write to them. */
-import { PassThrough, Readable } from 'node:stream'
-import { BASH, run, buildScriptCommand, streamInput, streamOutput } from '../../../base/tools/index.ts'
+import { Readable } from 'node:stream'
+import { BASH, buildScriptCommand, streamInput, streamOutput } from '../../../base/tools/index.ts'
 import { type AppDirectory, runConfined } from './app-directory.ts'
-import { listFiles, PACK } from './confined-files.ts'
-import type { Container } from './private-server.ts'
+import type { Volumes } from './application-volumes.ts'
+import { listFiles, PACK, packFiles, unpackFiles } from './confined-files.ts'
+import { applyFileChanges, FileChanges, type LiveFiles } from './file-changes.ts'
+
+/**
+ * The paths that `copySqliteAndSparseFiles` has copied, such as `./db/shop.db-wal`. They are decoded as
+ * Latin-1, so that every byte is preserved.
+ */
+export interface SpecialCopies {
+  /** The paths that the copies replace. */
+  readonly replaced: readonly string[]
+  /** The files of the SQLite databases. Their copies are consistent, so later changes don't matter. */
+  readonly databases: readonly string[]
+}
 
 const SQLITE_PAGE_BYTES_MIN = 512
 /**
@@ -16,12 +28,6 @@ const HOLE_BYTES_MIN = 2 ** 20
  * in memory, and an application can create any number of databases.
  */
 const PATHS_BYTES_MAX = 64 * 2 ** 20
-/**
- * A shell script that pauses a container until the script's standard input is closed. The container
- * therefore also resumes if this process is killed.
- */
-const PAUSE = `trap '' PIPE; docker --host "$0" pause "$1"; paused=$?; [ $paused != 0 ] || timeout 30 cat; status=$?
-  docker --host "$0" unpause "$1" >/dev/null && exit $((paused + status))`
 /**
  * A shell script that archives a volume, taking its SQLite databases and sparse files from the copies
  * in `/copies`. It tolerates files that change or disappear while they are read, but fails on any other
@@ -41,15 +47,13 @@ const PACK_WITH_COPIES = String.raw`set -eo pipefail; export TMPDIR=/copies
 /**
  * Copies the SQLite databases and sparse files of a volume. See `copy-special-files.sh` for the layout
  * of `copies`.
- * @returns the paths that the copies replace, such as `./db/shop.db-wal`, decoded as Latin-1 so that
- *   every byte is preserved
  * @throws ProgramError
  */
 export async function copySqliteAndSparseFiles(
   volume: AppDirectory,
   copies: AppDirectory,
   signal: AbortSignal,
-): Promise<string[]> {
+): Promise<SpecialCopies> {
   // Mount the volume as writable, because SQLite needs that for its locks. The sandbox matters here,
   // because a malicious application could forge a journal that makes SQLite delete any file within its
   // reach.
@@ -68,19 +72,46 @@ export async function copySqliteAndSparseFiles(
   for await (const chunk of output)
     if ((text += chunk.toString('latin1')).length > PATHS_BYTES_MAX)
       throw new Error('the volume has too many SQLite databases and sparse files')
-  return text.split('\0').slice(0, -1)
+  const entries = text.split('\0').slice(0, -1)
+  const pathsOf = (kinds: string) =>
+    entries.flatMap(entry => (kinds.includes(entry.charAt(0)) ? entry.slice(1) : []))
+  return { replaced: pathsOf('ds'), databases: pathsOf('dm') }
 }
 
 /**
- * Streams a volume that is in use as a tar archive, with consistent copies of its SQLite databases.
- * @param copies an empty directory in which to store those copies temporarily
+ * Streams a consistent copy of a volume that is in use, as a tar archive.
+ * @param hasRoom whether the disk has room for a temporary copy. Without one, changes that are made in
+ *   the meantime can't be applied, and cause an error.
  */
-export async function* packLiveFiles(
-  volume: AppDirectory,
-  copies: AppDirectory,
+export async function* packLiveVolume(
+  volumes: Volumes,
+  { directory, files, hasRoom }: { directory: AppDirectory; files: LiveFiles; hasRoom: boolean },
   signal: AbortSignal,
 ): AsyncGenerator<Buffer> {
-  const replaced = await copySqliteAndSparseFiles(volume, copies, signal)
+  await using changes = await FileChanges.begin(volumes, files, signal)
+  await using copies = await volumes.snapshots.createTemporaryDirectory()
+  const { replaced, databases } = await copySqliteAndSparseFiles(directory, copies.directory, signal)
+  const archive = packWithCopies(directory, copies.directory, replaced, signal)
+  if (!hasRoom) {
+    yield* archive
+    if (!(await changes.hasChanged(databases))) return
+    throw new Error(
+      'its files changed during the export, and the disk has no room for a consistent copy. Run muster backup, and export that snapshot with --snapshot',
+    )
+  }
+  await using copy = await volumes.snapshots.createTemporaryDirectory()
+  await unpackFiles(archive, copy.directory, { signal })
+  if (await changes.copy(databases))
+    await applyFileChanges(volumes, changes.pack(), copy.directory, signal)
+  yield* packFiles(copy.directory, { signal })
+}
+
+function packWithCopies(
+  volume: AppDirectory,
+  copies: AppDirectory,
+  replaced: readonly string[],
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
   const input = () => Readable.from([Buffer.from(replaced.map(path => `${path}\0`).join(''), 'latin1')])
   const options = {
     read: { '/files': volume },
@@ -88,32 +119,7 @@ export async function* packLiveFiles(
     failure: 'cannot read the files:',
   }
   const command = [...BASH, '-c', PACK_WITH_COPIES]
-  yield* streamOutput(io => runConfined(command, { ...options, ...io, input: input() }), signal)
-}
-
-/**
- * Pauses a container while `work` runs, for at most 30 seconds.
- * @throws if `work` takes longer, because the container has then resumed and a copy of its files may be
- *   inconsistent
- */
-export async function withContainerPaused(
-  { socket, id }: Container,
-  work: () => Promise<void>,
-): Promise<void> {
-  const input = new PassThrough()
-  const paused = Promise.withResolvers<void>()
-  const resumed = run(['sh', '-c', PAUSE, `unix://${socket}`, id], {
-    input,
-    onLine: () => paused.resolve(),
-    failure: 'the database could not be paused, or copying it took more than 30 seconds',
-  })
-  try {
-    await Promise.race([paused.promise, resumed])
-    await work()
-  } finally {
-    input.end()
-    await resumed
-  }
+  return streamOutput(io => runConfined(command, { ...options, ...io, input: input() }), signal)
 }
 
 async function* listSqliteAndSparseCandidates(

@@ -40,6 +40,8 @@ export interface PrivateServer {
   readonly readyTimeoutMs: number | undefined
   /** Security options to add to Docker's `HostConfig`. */
   readonly security: object
+  /** If true, the accounts get the passwords in `env`, because restored files may have earlier ones. */
+  readonly setsPasswords?: boolean
 }
 
 /** The files that are mounted into a private server in place of one of its volumes. */
@@ -52,7 +54,7 @@ export interface ServerFiles {
   readonly dump?: string
 }
 
-/** A running container, for `docker exec` and `docker pause`. */
+/** A running container, for `docker exec`. */
 export interface Container {
   readonly socket: string
   readonly id: string
@@ -136,6 +138,11 @@ export async function verifyDatabaseFiles(
   if (directories.length === files.length && !areFilled.includes(true)) return
   const markersBefore = await countDatabaseMarkerFiles(directories)
   await using container = await startServer(volumes, server, files, signal)
+  const { engine, setsPasswords } = server
+  const status =
+    setsPasswords && supportsSqlDump(engine)
+      ? await runForExitStatus(buildDatabaseCommand(container, engine, 'passwords'), signal)
+      : 0
   await container.stop()
   const { Mounts } = await inspectContainer(volumes.docker, container.id)
   const anonymous = Mounts.filter(({ Name }) => /^[0-9a-f]{64}$/.test(Name))
@@ -152,6 +159,7 @@ export async function verifyDatabaseFiles(
     throw new Error(
       `${server.image} created a new, empty database instead of using the existing data. It may be looking for its files at another path`,
     )
+  if (status !== 0 && status !== COMMAND_NOT_FOUND) await forcePasswords(volumes, server, files, signal)
 }
 
 /**
@@ -166,6 +174,30 @@ export async function removePrivateServers({ docker, application }: Volumes): Pr
   }
 }
 
+/** MySQL only lets an account change a password if it knows the old one, or if all checks are turned off. */
+async function forcePasswords(
+  volumes: Volumes,
+  server: PrivateServer,
+  files: readonly ServerFiles[],
+  signal: AbortSignal,
+): Promise<void> {
+  const unchecked = {
+    command: [...(server.command ?? []), '--skip-grant-tables'],
+    env: { ...server.env, MUSTER_SKIP_GRANTS: 'yes' },
+  }
+  await using container = await startServer(
+    volumes,
+    { ...server, ...(server.engine === 'mysql' && unchecked) },
+    files,
+    signal,
+  )
+  await run(buildDatabaseCommand(container, server.engine, 'passwords'), {
+    signal,
+    failure: 'the restored database has earlier passwords, and the current ones cannot be set:',
+  })
+  await container.stop()
+}
+
 async function loadDump(
   volumes: Volumes,
   server: PrivateServer,
@@ -178,23 +210,30 @@ async function loadDump(
       `the data for ${volume} is a SQL dump, but no PostgreSQL, MySQL or MariaDB server uses that volume`,
     )
   const { head, tail } = await readHeadAndTail(dump)
-  if (head.startsWith('PGDMP'))
-    throw new Error('the dump is not SQL text. Convert it with: pg_restore --no-owner -f dump.sql FILE')
-  if (head.trim() === '' || (DUMP_START.test(head) && !DUMP_END.test(tail)))
+  const isCustom = head.startsWith('PGDMP')
+  if (isCustom && server.engine !== 'postgres') throw new Error('the dump is from PostgreSQL')
+  if (head.trim() === '' || (!isCustom && DUMP_START.test(head) && !DUMP_END.test(tail)))
     throw new Error('the dump is incomplete')
   // A dump of a whole server creates its databases. Any other dump goes into the database that the
   // image creates.
-  const scope = /^(CREATE (DATABASE|ROLE) |-- account: |-- databases$)/m.test(head)
-    ? 'server'
-    : 'database'
+  const scope =
+    !isCustom && /^(CREATE (DATABASE|ROLE) |-- account: |-- databases$)/m.test(head)
+      ? 'server'
+      : 'database'
   const env = buildEnvForLoadingDump(server.env, scope, head)
   await using container = await startServer(volumes, { ...server, env }, files, signal)
-  await run(buildDatabaseCommand(container, server.engine, 'load', scope), {
-    input: createReadStream(dump),
-    signal,
-    failure: `${server.image} cannot load the dump:`,
-  })
+  const feed = (...args: string[]) =>
+    run(buildDatabaseCommand(container, server.engine, ...args), {
+      input: createReadStream(dump),
+      signal,
+      failure: `${server.image} cannot load the dump:`,
+    })
+  if (server.engine === 'postgres' && !isCustom && !/^CREATE ROLE /m.test(head)) await feed('roles')
+  await feed('load', isCustom ? 'custom' : scope)
   await container.stop()
+  // Settings only take effect at the next start, which must not be the real one if they are invalid.
+  if (/^-- postgresql\.auto\.conf: /m.test(head))
+    await (await startServer(volumes, server, files, signal)).stop()
   if (directory === undefined || !(await hasFiles(directory)))
     throw new Error(`${server.image} keeps its files outside the volume ${volume}`)
 }

@@ -19,6 +19,7 @@ import {
   writeFiles,
 } from '../../../../test/support/volume-host.ts'
 import { findInstallDirectory } from '../../../base/tools/index.ts'
+import { idleFiles } from '../../../../test/support/live-files.ts'
 import { Repository } from '../../../replicas/backups/drivers/repository.ts'
 import { takeSnapshot } from '../../../replicas/backups/drivers/snapshot.ts'
 import { DATA_DIR } from '../mounts.ts'
@@ -88,10 +89,19 @@ describe('after a kill at any step, a volume has either all of its old contents 
     await repository.writeSettings({ password: 'a'.repeat(32), exclude: [], include: [], sources: {} })
     const numbers = { generation: 1, sequence: 1, bytes: 0, atMs: 0, untilMs: 0, storedMs: 0 }
     const directory = new AppDirectory(`${fixtures}/new`)
+    await repository.create(undefined)
     await takeSnapshot(
       repository,
+      repository.location,
       { volume: DATA_DIR, ip: '::1', method: 'files', ...numbers },
-      { volumes: volumesIn(fixtures), directory, container: undefined, yields: false },
+      {
+        volumes: volumesIn(fixtures),
+        files: idleFiles(directory),
+        volume: directory,
+        container: undefined,
+        yields: false,
+        copiesChanges: true,
+      },
       new AbortController().signal,
     )
     await killAfterEachStep({ source: 'a restic snapshot', isFinal: true })

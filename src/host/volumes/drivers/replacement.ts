@@ -158,6 +158,9 @@ export class Replacement {
     const replaced: DirectorySnapshot[] = []
     for (const [volume, path] of await this.#findVolumesWithStaging())
       replaced.push(...[(await this.#removeStagingDirectory(volume, path)) ?? []].flat())
+    for (const { name } of committed) this.#volumes.markServed(name)
+    for (const { id, volume, reason } of replaced)
+      if (reason === 'image-change') await this.#volumes.markUnserved(volume, id)
     if (replaced.length > 0) await this.#volumes.snapshots.deleteExpired(Date.now())
     return replaced
   }

@@ -8,7 +8,7 @@ import { sanitizeImportedFiles, copyFiles, unpackFiles } from './confined-files.
 import type { Source } from './replacement.ts'
 import { makeDirectory } from './snapshots.ts'
 import type { Volumes } from './application-volumes.ts'
-import { requireImportedPaths } from './import-layout.ts'
+import { type ImportLayout, unpackImport } from './import-layout.ts'
 
 /** A volume's contents as a stream: either a tar archive of its files, or a SQL dump. */
 export interface Archive {
@@ -41,18 +41,19 @@ const MERGE = String.raw`set -eo pipefail; cd /written
  * Returns a `Source` that stages an archive from another host, a snapshot or the user's machine.
  * @param owner the owner for a container's files, as `UID:GID`. Default: the owners recorded in the
  *   archive
- * @param expected see `requireImportedPaths`
+ * @param layout for an archive from the user's machine
  */
 export function createArchiveSource(
   { format, chunks }: Archive,
   owner?: string,
-  expected: readonly string[] = [],
+  layout?: ImportLayout,
 ): Source {
   return async ({ files, dump }, signal) => {
     if (format === 'sql')
       return await pipeline(chunks, createWriteStream(dump, { mode: 0o600 }), { signal })
-    await unpackFiles(chunks, files, { signal })
-    await requireImportedPaths(files, expected, signal)
+    await (layout
+      ? unpackImport(chunks, files, layout, signal)
+      : unpackFiles(chunks, files, { signal }))
     await sanitizeImportedFiles(files, owner ? { ids: owner, mode: '755' } : undefined)
   }
 }

@@ -19,6 +19,7 @@ import {
   type FileEntry,
   findSqliteFiles,
   groupDataFiles,
+  isWithin,
   listFiles,
   type NamedPaths,
   type WrittenGroup,
@@ -34,6 +35,7 @@ import {
 } from '../declared-paths.ts'
 import { listReplicaContainers, type ApplicationStorage } from './application-storage.ts'
 import { readReleasesOfCompletedDeploys } from './application-files.ts'
+import { findRegeneratedFiles, readRegeneratedFiles } from './regenerated-files.ts'
 
 /**
  * Limits how many cache and temporary files are checked to see if they are really SQLite databases. The
@@ -120,6 +122,13 @@ export function findLastLayer(storage: ApplicationStorage): string | undefined {
   return last && !existsSync(`${last}/aside`) ? last : undefined
 }
 
+/** Maps each path prefix in a writable layer to the snapshot directory in which its files are saved. */
+export const LAYER_PARTS: Readonly<Record<string, string>> = {
+  '': 'code',
+  '~/': 'home',
+  '/tmp/': 'tmp',
+}
+
 /**
  * Returns the directories of a writable layer that processes write to. Each key is the prefix with
  * which paths in that directory are shown to the user.
@@ -164,8 +173,7 @@ export async function findLayerData(
   const singleFiles = new Map<string, number>()
   const scratch: Pick<FileEntry, 'prefix' | 'path'>[] = []
   let scratchLength = 0
-  for await (const entry of listFiles(directories)) {
-    if (entry.type !== 'f') continue
+  for await (const entry of listFilesExceptRegenerated(layer, named, isReleased)) {
     const { prefix, path, bytes } = entry
     const [group] = groupDataFiles([path], new Set(), named, chooseDirectory)
     const dataDirectory = group && dataDirectories.get(group.path)
@@ -208,6 +216,29 @@ export async function findLayerData(
     ...group,
     bytes: dataDirectories.get(group.path)?.bytes ?? singleFiles.get(group.example),
   }))
+}
+
+/** Lists the regular files of a writable layer, without those that `findRegeneratedFiles` recognizes. */
+async function* listFilesExceptRegenerated(
+  layer: string,
+  { kept }: NamedPaths,
+  isReleased: (entry: FileEntry) => boolean,
+): AsyncGenerator<FileEntry> {
+  const directories = listLayerDirectories(layer)
+  const restarted = readRegeneratedFiles(layer)
+  const candidates: FileEntry[] = []
+  for await (const entry of listFiles(directories)) {
+    const { type, prefix, path, bytes } = entry
+    if (type !== 'f') continue
+    const isLikeBuilt =
+      prefix === '' && statInTree(`${layer}/lower`, path)?.size === bytes && !isReleased(entry)
+    // The operator may want to keep a file even though it is still as every start writes it.
+    const isCandidate = (isLikeBuilt || restarted.has(path)) && !kept.some(each => isWithin(each, path))
+    if (isCandidate) candidates.push(entry)
+    else yield entry
+  }
+  const regenerated = await findRegeneratedFiles(layer, directories, candidates)
+  yield* candidates.filter(({ path }) => !regenerated.has(path))
 }
 
 /** Returns the most recent release that had services and whose deploy completed. */

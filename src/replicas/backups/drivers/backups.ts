@@ -2,7 +2,6 @@
  * Runs the backup tasks of all applications, one at a time, and publishes the age of each backup copy
  * to the cluster.
  */
-import { timingSafeEqual } from 'node:crypto'
 import { isDeepStrictEqual } from 'node:util'
 import {
   alertText,
@@ -15,7 +14,6 @@ import {
 import {
   type ApplicationReport,
   NotFoundError,
-  RefusedError,
   type RequestOf,
   type VolumeReport,
 } from '../../../cluster/api/index.ts'
@@ -34,19 +32,21 @@ import {
   DAY_MS,
   FAILURES_MIN,
   FIRST_VERIFY_MS,
-  INTERVAL_MS,
+  findLatestBackup,
   isTaskDue,
   isBackupLate,
   SKEW_MS_MAX,
+  WRITTEN_FILES,
 } from '../rules.ts'
 import { type BackupSettings, CopyTimes, type Snapshot } from '../schema.ts'
 import { BACKUP_ALERTS, type BackupAlert } from '../sentences.ts'
 import { DataWatch } from './data-watch.ts'
-import { readPiece, derivePullToken } from './pull.ts'
+import { FileExchange } from './file-exchange.ts'
 import { readModifiedMs, Repository } from './repository.ts'
 import { listSnapshots } from './restic.ts'
 import { TaskRun } from './task-run.ts'
-import { type Task, type TaskDeps, Tasks } from './tasks.ts'
+import type { Task, TaskDeps } from './task.ts'
+import { Tasks } from './tasks.ts'
 import { EARLY_DELETION } from '../retention.ts'
 
 interface BackupsDeps extends Omit<TaskDeps, 'ip' | 'nodeAt' | 'storage'> {
@@ -74,8 +74,8 @@ interface Entry extends Pick<Release, 'hosts' | 'volumes'> {
    * lateness is measured from this time.
    */
   readonly sinceMs: number
-  /** The names of the tasks that the operator has requested. */
-  readonly wanted: Set<string>
+  /** The names of the requested tasks, each with the `isBeforeChange` that it runs with. */
+  readonly wanted: Map<string, boolean>
 }
 
 interface RunningTask {
@@ -146,15 +146,27 @@ export class Backups {
   }
 
   /**
-   * Requests an immediate backup of an application. With `isPull`, requests a pull of the other host's
-   * snapshots instead, and with `isVerify`, a test restore.
+   * Requests an immediate backup of an application. See `POST /internal/backups`.
    * @throws NotFoundError if the application was never deployed on this host
    */
-  requestBackup(application: string, isPull = false, isVerify = false): void {
+  requestBackup({
+    application,
+    isPull,
+    isVerify,
+    beforeChangeOf,
+  }: RequestOf<'POST /internal/backups'>): void {
     const { tasks, wanted, watch } = this.#requireEntry(application)
     const kinds = isVerify ? ['verify'] : isPull ? ['pull'] : ['snapshot', 'upload']
-    if (kinds.includes('snapshot')) watch.requestInspection()
-    for (const { kind, name } of tasks) if (kinds.includes(kind)) wanted.add(name)
+    if (beforeChangeOf !== undefined) {
+      const task = tasks.find(
+        ({ kind, volume }) => kind === 'snapshot' && volume?.name === beforeChangeOf,
+      )
+      if (task) wanted.set(task.name, true)
+    } else {
+      if (kinds.includes('snapshot')) watch.requestInspection()
+      for (const { kind, name } of tasks)
+        if (kinds.includes(kind) && !wanted.has(name)) wanted.set(name, false)
+    }
     this.#pass()
   }
 
@@ -165,7 +177,8 @@ export class Backups {
   buildReport(application: string) {
     const entry = this.#requireEntry(application)
     const { repository, storage, watch, wanted } = entry
-    const { runs } = repository.catalog
+    const { runs, direct = [] } = repository.catalog
+    const inInbox = direct.filter(({ place }) => place === 'inbox')
     const { name: node, ip } = this.#deps.serf.local()
     const problems = entry.tasks.flatMap(({ name: task, kind }) =>
       runs[task]?.problem ? { ...runs[task].problem, task, isTest: kind === 'verify' } : [],
@@ -177,10 +190,15 @@ export class Backups {
     const isBusy = wanted.size > 0 || this.#running.has(repository) || isWatching
     return {
       snapshots: repository.listAllSnapshots(storage.volumes, ip),
+      inInbox: entry.tasks.flatMap(
+        ({ kind, volume }) =>
+          (kind === 'snapshot' && volume && findLatestBackup(inInbox, volume)) || [],
+      ),
       problems,
       warnings: warnings.slice(0, 100),
       dataOutside: watch.getUndeclaredDataState(),
       isBusy,
+      pending: [...wanted.keys(), ...[this.#running.get(repository)?.task.name ?? []].flat()],
     }
   }
 
@@ -217,26 +235,26 @@ export class Backups {
   }
 
   /**
-   * Reads part of a file in the application's restic repository, for a backup host that is pulling
-   * snapshots.
+   * Returns the handlers for another host's requests for the files of an application's repositories.
    * @throws NotFoundError if the application was never deployed on this host
-   * @throws RefusedError if the token doesn't match the backup password
    */
-  readRepositoryFilePiece({ application, token, ...piece }: RequestOf<'GET /internal/backup-file'>) {
+  exchangeFiles(application: string): FileExchange {
     const { repository, settings } = this.#requireEntry(application)
-    if (
-      !settings ||
-      !timingSafeEqual(Buffer.from(token), Buffer.from(derivePullToken(settings.password)))
-    )
-      throw new RefusedError('the password does not match these backups. Deploy again, without --skip')
-    return readPiece(repository, piece)
+    return new FileExchange(repository, settings, {
+      ...this.#deps,
+      nodeAt: ip => this.#findLiveNode(ip),
+    })
   }
 
   /** Lists the volumes of all applications, on all hosts. */
   volumes(): VolumeReport[] {
     this.#refreshEntries()
-    return [...this.#entries].flatMap(([application, { volumes = [] }]) =>
-      volumes.map(volume => ({
+    const listWritten = (application: string, hosts: Entry['hosts'] = {}) =>
+      Object.entries(hosts)
+        .map(([host, ip]) => ({ name: WRITTEN_FILES, host, ip }))
+        .filter(volume => this.#findLastCopyMs(application, volume, 'snapshot'))
+    return [...this.#entries].flatMap(([application, { volumes = [], hosts }]) =>
+      [...volumes, ...listWritten(application, hosts)].map(volume => ({
         application,
         name: volume.name,
         host: volume.host,
@@ -291,6 +309,8 @@ export class Backups {
     if (clock.nowMs() < this.#startedAtMs + LATE_AFTER_START_MS) return
     for (const { kind, name, volume, intervalMs, untilMs } of tasks) {
       if (volume === undefined || kind === 'pull' || kind === 'verify') continue
+      if (volume.name === WRITTEN_FILES && !this.#findLastCopyMs(application, volume, 'snapshot'))
+        continue
       const copies = [{ place: kind === 'upload' ? 'backup.repository' : volume.host, atMs: untilMs() }]
       if (kind === 'snapshot' && settings?.copyHost)
         copies.push({
@@ -318,7 +338,8 @@ export class Backups {
 
   *#listSilentHostAlerts({ repository: { application }, tasks }: Entry): Generator<BackupAlert> {
     const silent = tasks.filter(
-      ({ kind, volume }) => kind === 'pull' && !this.#findLiveNode(volume?.ip),
+      ({ kind, volume }) =>
+        kind === 'pull' && volume?.name !== WRITTEN_FILES && !this.#findLiveNode(volume?.ip),
     )
     for (const [host, hostTasks] of Map.groupBy(silent, ({ volume }) => volume?.host ?? ''))
       yield {
@@ -409,6 +430,7 @@ export class Backups {
     if (kind === 'verify' && !last?.failures && !untilMs())
       return catalog.snapshots.some(
         ({ volume: other, ip, generation, storedMs }) =>
+          (last === undefined || storedMs > last.startMs) &&
           other === volume?.name &&
           ip === volume.ip &&
           generation === volume.generation &&
@@ -418,7 +440,7 @@ export class Backups {
       return isTaskDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
-        ? !untilMs()
+        ? !untilMs() && volume.name !== WRITTEN_FILES && !catalog.lacksRoom?.includes(volume.name)
         : (untilMs() ?? 0) < (this.#findLastCopyMs(application, volume, 'snapshot') ?? 0)
     return (
       isTaskDue(last, intervalMs, nowMs) ||
@@ -431,18 +453,19 @@ export class Backups {
     const { application, catalog } = repository
     using lock = await repository.tryLock()
     if (lock === undefined) return void this.#locked.add(entry)
+    const isBeforeChange = wanted.get(task.name)
     const wasWanted = wanted.delete(task.name)
     const all = [...this.#entries.values()]
       .filter(({ settings }) => settings)
       .map(each => each.repository)
-    await new TaskRun(repository, all, this.#deps.clock, signal).run(task)
+    await new TaskRun(repository, all, this.#deps.clock, signal).run(task, isBeforeChange)
     const { problem } = catalog.runs[task.name] ?? {}
     if (
       signal.aborted &&
       wasWanted &&
       this.#entries.get(application)?.tasks.some(({ name }) => name === task.name)
     )
-      wanted.add(task.name)
+      wanted.set(task.name, isBeforeChange === true)
     if (problem && !signal.aborted)
       this.#deps.log.warn(
         { application, task: task.name, reason: problem.text },
@@ -499,18 +522,21 @@ export class Backups {
         ? new Tasks(repository, release, deps).list(settings)
         : []
     const { hosts, volumes } = release ?? {}
-    const wanted = before?.wanted ?? new Set()
-    for (const task of wanted) if (tasks.every(each => each.name !== task)) wanted.delete(task)
-    // Delete the entries of hosts that no longer have a volume, because the shared state only has room
+    const wanted = before?.wanted ?? new Map<string, boolean>()
+    for (const task of wanted.keys()) if (tasks.every(each => each.name !== task)) wanted.delete(task)
+    // Delete the entries of hosts that the application no longer has, because the shared state only has room
     // for a limited number of entries.
-    for (const { ip } of before?.volumes ?? [])
-      if (!volumes?.some(volume => volume.ip === ip))
-        for (const row of this.#times.entries())
-          if (row.name.startsWith(`${name}/${ip}/`)) void this.#times.delete(row.name)
+    const listIps = (each: Pick<Release, 'hosts' | 'volumes'> | undefined) => [
+      ...Object.values(each?.hosts ?? {}),
+      ...(each?.volumes ?? []).map(({ ip }) => ip),
+    ]
+    for (const ip of new Set(listIps(before)).difference(new Set(listIps(release?.origin && release))))
+      for (const row of this.#times.entries())
+        if (row.name.startsWith(`${name}/${ip}/`)) void this.#times.delete(row.name)
     const watch = new DataWatch(storage, repository, {
       release: isFenced ? undefined : release,
       ip: deps.ip,
-      intervalMs: Math.min(INTERVAL_MS, settings?.interval ?? Infinity),
+      settings,
       clock,
     })
     return {
@@ -533,7 +559,11 @@ export class Backups {
     return entry
   }
 
-  #findLastCopyMs(application: string, { name, ip }: Volume, kind: Task['kind']): number | undefined {
+  #findLastCopyMs(
+    application: string,
+    { name, ip }: Pick<Volume, 'name' | 'ip'>,
+    kind: Task['kind'],
+  ): number | undefined {
     const times = this.#times.get(`${application}/${ip}/${kind}`)?.value ?? {}
     return Object.hasOwn(times, name) ? times[name] : undefined
   }

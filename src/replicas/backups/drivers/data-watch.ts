@@ -5,19 +5,20 @@
 import { statfsSync } from 'node:fs'
 import { type Clock, shorten, sumOf } from '../../../base/tools/index.ts'
 import { toShortName } from '../../../cluster/tags/tags.ts'
-import { DATA_DIR, hasFiles } from '../../../host/volumes/index.ts'
 import {
   suggestDataSettings,
   type ApplicationStorage,
   findWrittenFiles,
   listDeclaredPathsInRelease,
-  readVolumes,
-  listServicesUsingVolume,
+  PROCESSES,
+  serviceOfReplica,
 } from '../../applications/index.ts'
 import type { Release, WrittenFiles } from '../../applications/schema.ts'
-import { findLatestBackup } from '../rules.ts'
-import type { BackupAlert } from '../sentences.ts'
+import { findLatestBackup, INTERVAL_MS } from '../rules.ts'
+import type { BackupSettings } from '../schema.ts'
+import type { BackupAlert, WrittenFilesBackup } from '../sentences.ts'
 import type { Repository } from './repository.ts'
+import { findUndeclaredDataDir } from './written-files.ts'
 
 /** The interval between two inspections of the volumes. */
 const INSPECT_INTERVAL_MS = 30_000
@@ -47,7 +48,7 @@ export class DataWatch {
   readonly #repository: Repository
   readonly #release: Release | undefined
   readonly #ip: string
-  readonly #intervalMs: number
+  readonly #settings: BackupSettings | undefined
   readonly #clock: Clock
   #volumeAlerts: BackupAlert[] = []
   #writtenFileAlerts: BackupAlert[] = []
@@ -55,17 +56,21 @@ export class DataWatch {
   #inspectAtMs: number
   #searchAtMs: number
 
-  /** @param options.intervalMs the longest pause between two searches for data outside the volumes */
   constructor(
     storage: ApplicationStorage,
     repository: Repository,
-    options: { release: Release | undefined; ip: string; intervalMs: number; clock: Clock },
+    options: {
+      release: Release | undefined
+      ip: string
+      settings: BackupSettings | undefined
+      clock: Clock
+    },
   ) {
     this.#storage = storage
     this.#repository = repository
     this.#release = options.release
     this.#ip = options.ip
-    this.#intervalMs = options.intervalMs
+    this.#settings = options.settings
     this.#clock = options.clock
     this.#inspectAtMs = this.#searchAtMs = options.clock.nowMs() + URGENT_INSPECT_INTERVAL_MS
   }
@@ -75,11 +80,13 @@ export class DataWatch {
   }
 
   /**
-   * Returns whether the application has data outside its volumes. The result is only `none` after a
-   * complete search that began after the last call to `requestInspection`.
+   * Returns whether the application has data outside its volumes that isn't backed up. Unless all such data
+   * is, the result is only `none` after a complete search that began after the last call to `requestInspection`.
    */
   getUndeclaredDataState(): 'none' | 'found' | 'unknown' {
-    if (this.#writtenFileAlerts.length > 0) return 'found'
+    if (this.#settings?.written?.excluded.length === 0) return 'none'
+    if (this.#writtenFileAlerts.some(alert => 'backup' in alert && alert.backup === 'none'))
+      return 'found'
     return this.#isSearchComplete ? 'none' : 'unknown'
   }
 
@@ -122,7 +129,7 @@ export class DataWatch {
     ]
     const pauseMs = Math.min(
       (this.#clock.nowMs() - nowMs) / SEARCH_SHARE,
-      this.#intervalMs - INSPECT_INTERVAL_MS,
+      Math.min(INTERVAL_MS, this.#settings?.interval ?? Infinity) - INSPECT_INTERVAL_MS,
     )
     // If `requestInspection` was called during the search, it set `#searchAtMs` to zero. Don't postpone the
     // search that it asked for.
@@ -133,20 +140,19 @@ export class DataWatch {
     await this.#storage.volumes.snapshots.deleteExpired(this.#clock.wallMs())
   }
 
-  /**
-   * Returns an alert if `DATA_DIR` contains files that aren't backed up. Every process can write to
-   * that directory, but it is only backed up on a host that runs a service with the `data` setting.
-   */
   async #findUndeclaredData(): Promise<BackupAlert[]> {
-    const { application, stateDir, volumes } = this.#storage
-    const generation = readVolumes(stateDir, application).volumes.find(
-      ({ name, ip }) => name === DATA_DIR && ip === this.#ip,
-    )?.generation
-    const [service] = listServicesUsingVolume({ name: DATA_DIR, generation }, this.#release)
-    if (service === undefined || generation !== undefined) return []
-    const { directory } = await volumes.inspect(DATA_DIR)
-    const hasData = directory !== undefined && (await hasFiles(directory))
-    return hasData ? [{ code: 'data-outside-volume', application, service, paths: undefined }] : []
+    const { application } = this.#storage
+    const { service } = (await findUndeclaredDataDir(this.#storage, this.#release, this.#ip)) ?? {}
+    const backup = this.#classifyBackup(PROCESSES)
+    return service
+      ? [{ code: 'data-outside-volume', application, service, paths: undefined, backup }]
+      : []
+  }
+
+  #classifyBackup(replica: string): WrittenFilesBackup {
+    const { written, copyHost, offsite } = this.#settings ?? {}
+    if (written === undefined || written.excluded.includes(serviceOfReplica(replica))) return 'none'
+    return copyHost !== undefined || (offsite !== undefined && written.isUploaded) ? 'copied' : 'local'
   }
 
   /** Returns an alert for each lost volume on this host, and pins that volume's latest snapshot. */
@@ -182,8 +188,7 @@ export class DataWatch {
 
   /**
    * Returns an alert for the files that a replica wrote outside its volumes, if there are any. A failed
-   * search raises no alert. Instead, `muster backup` fails, and the next deploy stops and explains the
-   * problem.
+   * search raises no alert. Instead, the next deploy stops and explains the problem.
    */
   #buildWrittenFileAlerts({ replica, paths }: WrittenFiles): BackupAlert[] {
     const { origin, settings } = this.#release ?? {}
@@ -204,6 +209,7 @@ export class DataWatch {
         application: this.#storage.application,
         service,
         paths: names,
+        backup: this.#classifyBackup(replica),
       },
     ]
   }

@@ -4,7 +4,7 @@
  */
 import { createHash } from 'node:crypto'
 import { type Clock, type Log, messageOf } from '../../../base/tools/index.ts'
-import { byNewest, originalIdOf } from '../listing.ts'
+import { byNewest, listResticIds, originalIdOf } from '../listing.ts'
 import { findExpiredSnapshots, DEFAULT_RETENTION } from '../retention.ts'
 import type { Location, Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
@@ -20,7 +20,8 @@ interface OffsiteDeps {
  * The maximum number of snapshot IDs to pass to one `restic forget`, so that they fit on the command
  * line.
  */
-const FORGET_MAX = 2_000
+const FORGET_MAX = 1_000
+const CLEAN_UP_MS = 10_000
 
 /**
  * The off-site repository of one application. The caller must hold the local repository's lock. All
@@ -37,11 +38,37 @@ export class Offsite {
     this.#deps = deps
   }
 
+  async has({ id }: Snapshot, signal: AbortSignal): Promise<boolean> {
+    return (await this.#list(signal)).some(each => originalIdOf(each) === id)
+  }
+
   async upload(snapshot: Snapshot, signal: AbortSignal): Promise<void> {
-    const stored = await this.#list(signal)
-    if (stored.some(each => originalIdOf(each) === snapshot.id)) return
-    await this.#runResticCommand(['copy', snapshot.id], signal)
+    if (await this.has(snapshot, signal)) return
+    // One command for each part, because restic doesn't copy snapshots in the order of its arguments.
+    for (const id of listResticIds(snapshot)) await this.#runResticCommand(['copy', id], signal)
     this.#repository.catalog.offsite?.expected.unshift({ ...snapshot, original: snapshot.id })
+  }
+
+  /** Calls `make`, which must take the snapshot directly in this repository, and returns it with its IDs. */
+  async add(
+    { volume, atMs }: Omit<Snapshot, 'id'>,
+    make: () => Promise<void>,
+    signal: AbortSignal,
+  ): Promise<Snapshot> {
+    const [made] = await Promise.allSettled([retryIfLocked(this.#location, signal, make)])
+    // The snapshot must be found and removed even if the task was canceled, because it may lack its changes.
+    const limited = made.status === 'fulfilled' ? signal : AbortSignal.timeout(CLEAN_UP_MS)
+    const all = await listSnapshots(this.#location, this.#repository.application, limited)
+    const stored = all.find(
+      each => each.ip === this.#deps.ip && each.volume === volume && each.atMs === atMs,
+    )
+    if (made.status === 'rejected') {
+      if (stored) await this.#runResticCommand(['forget', stored.id], limited).catch(() => undefined)
+      throw made.reason
+    }
+    if (stored === undefined) throw new Error('restic did not save a snapshot')
+    this.#repository.catalog.offsite?.expected.unshift(stored)
+    return stored
   }
 
   async pruneAndCheck(signal: AbortSignal): Promise<void> {
@@ -51,12 +78,14 @@ export class Offsite {
     )
     // A failed deletion is just a warning, because the bucket may be append-only (the safest setup).
     if (expired.length > 0)
-      await this.#runResticCommand(['forget', '--prune', ...expired.map(({ id }) => id)], signal).catch(
-        failure =>
-          this.#deps.log.warn(
-            { application: this.#repository.application, reason: messageOf(failure) },
-            'cannot delete old snapshots in backup.repository',
-          ),
+      await this.#runResticCommand(
+        ['forget', '--prune', ...expired.flatMap(listResticIds)],
+        signal,
+      ).catch(failure =>
+        this.#deps.log.warn(
+          { application: this.#repository.application, reason: messageOf(failure) },
+          'cannot delete old snapshots in backup.repository',
+        ),
       )
     await this.#runResticCommand(['check'], signal)
   }

@@ -2,15 +2,7 @@
  * An application's restic repository on this host, together with its settings and its catalog. Only the
  * agent adds snapshots and writes the catalog.
  */
-import {
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  rmSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { existsSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { rm } from 'node:fs/promises'
 import type * as z from 'zod'
 import {
@@ -23,11 +15,20 @@ import {
   renameDurably,
 } from '../../../base/tools/index.ts'
 import { isKeptPermanently, type Volumes } from '../../../host/volumes/index.ts'
-import { originalIdOf } from '../listing.ts'
-import { buildBackupPaths, BackupSettings, Catalog, type Location, type Snapshot } from '../schema.ts'
+import { byNewest, listResticIds, originalIdOf } from '../listing.ts'
+import {
+  buildBackupPaths,
+  BackupSettings,
+  Catalog,
+  LinkedSnapshot,
+  type Location,
+  type Snapshot,
+} from '../schema.ts'
+import { listDirectory } from './pieces.ts'
 import { LOW_PRIORITY, listSnapshots, RESTIC, runRestic } from './restic.ts'
 
 const WAITER_EXPIRY_MS = 3_000
+const BEFORE_CHANGE_KEPT = 2
 
 export class Repository {
   readonly application: string
@@ -54,6 +55,14 @@ export class Repository {
 
   get location(): Location {
     return { repository: this.paths.repository, password: this.password ?? '', env: {} }
+  }
+
+  /** Returns the repository that has a snapshot of this host's catalog. */
+  locate(id: string): Location {
+    const linked = this.#readLinked(id)
+    return linked
+      ? { repository: `${this.paths.linked}/${id}`, password: linked.password }
+      : this.location
   }
 
   /**
@@ -99,8 +108,9 @@ export class Repository {
   /** Removes snapshots from the catalog if the operator has deleted them from the repository. */
   dropDeletedSnapshotsFromCatalog(): void {
     if (this.catalog.snapshots.length === 0) return
-    if (!existsSync(this.paths.repository)) Object.assign(this.catalog, { runs: {}, bytes: 0 })
-    const ids = new Set(this.#readSnapshotIds())
+    const ids = new Set([...this.#readSnapshotIds(), ...listDirectory(this.paths.linked)])
+    if (ids.size === 0 && !existsSync(this.paths.repository))
+      Object.assign(this.catalog, { runs: {}, bytes: 0 })
     this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.has(id))
   }
 
@@ -115,9 +125,20 @@ export class Repository {
     await writeFileAtomic(`${this.paths.pinned}/${id}`, '')
   }
 
+  /** Pins the snapshot from before a changed start of a service, in place of the volume's third last such snapshot. */
+  async pinBeforeChange({ id, volume }: Snapshot): Promise<void> {
+    const pathOf = (name: string) => `${this.paths.beforeChange}/${name}`
+    mkdirSync(this.paths.beforeChange, { recursive: true, mode: 0o700 })
+    await writeFileAtomic(pathOf(id), volume)
+    const others = listDirectory(this.paths.beforeChange)
+      .filter(name => name !== id && readFileSync(pathOf(name), 'utf8') === volume)
+      .sort((a, b) => readModifiedMs(pathOf(b)) - readModifiedMs(pathOf(a)))
+    for (const name of others.slice(BEFORE_CHANGE_KEPT - 1)) rmSync(pathOf(name))
+  }
+
   /** Returns copies of the snapshots with `isPinned` set according to the pins on this host. */
   withPins(snapshots: readonly Snapshot[]): Snapshot[] {
-    const pinned = new Set(listDirectory(this.paths.pinned))
+    const pinned = new Set([this.paths.pinned, this.paths.beforeChange].flatMap(listDirectory))
     return snapshots.map(each => ({ ...each, isPinned: pinned.has(originalIdOf(each)) || undefined }))
   }
 
@@ -142,8 +163,10 @@ export class Repository {
    */
   delete(id: string): void {
     for (const snapshot of this.catalog.snapshots.filter(each => originalIdOf(each) === id))
-      rmSync(`${this.paths.repository}/snapshots/${snapshot.id}`, { force: true })
-    rmSync(`${this.paths.pinned}/${id}`, { force: true })
+      for (const path of [`${this.paths.repository}/snapshots`, this.paths.linked])
+        rmSync(`${path}/${snapshot.id}`, { recursive: true, force: true })
+    for (const path of [this.paths.pinned, this.paths.beforeChange])
+      rmSync(`${path}/${id}`, { force: true })
   }
 
   /**
@@ -160,8 +183,13 @@ export class Repository {
    * @throws `ProgramError` if restic fails.
    */
   async list(signal: AbortSignal): Promise<Snapshot[]> {
-    if (!this.#isListed && this.#readSnapshotIds().length > 0)
-      this.catalog.snapshots = await listSnapshots(this.location, this.application, signal)
+    if (this.#isListed) return this.catalog.snapshots
+    const own =
+      this.#readSnapshotIds().length > 0
+        ? await listSnapshots(this.location, this.application, signal)
+        : []
+    const linked = listDirectory(this.paths.linked).flatMap(id => this.#readLinked(id)?.snapshot ?? [])
+    this.catalog.snapshots = [...own, ...linked].sort(byNewest)
     this.#isListed = true
     return this.catalog.snapshots
   }
@@ -172,10 +200,11 @@ export class Repository {
    */
   async cleanUp(): Promise<void> {
     const { repository, work } = this.paths
-    const ids = this.#readSnapshotIds()
-    for (const id of this.#isListed ? ids : [])
-      if (this.catalog.snapshots.every(known => known.id !== id))
-        rmSync(`${repository}/snapshots/${id}`)
+    const known = new Set(this.catalog.snapshots.flatMap(listResticIds))
+    for (const directory of this.#isListed ? [`${repository}/snapshots`, this.paths.linked] : [])
+      for (const id of listDirectory(directory))
+        if (!known.has(id)) await rm(`${directory}/${id}`, { recursive: true })
+    const ids = [...this.#readSnapshotIds(), ...listDirectory(this.paths.linked)]
     this.catalog.snapshots = this.catalog.snapshots.filter(({ id }) => ids.includes(id))
     for (const name of listDirectory(`${repository}/locks`)) rmSync(`${repository}/locks/${name}`)
     await rm(work, { recursive: true, force: true })
@@ -200,15 +229,37 @@ export class Repository {
   }
 
   /**
-   * Calls `make`, which must create exactly one snapshot, and adds that snapshot to the catalog. If
-   * `make` fails, the next `cleanUp` deletes any snapshot that it created.
+   * Calls `make`, which must create exactly one snapshot and its changes, if any, and adds that snapshot to
+   * the catalog. If `make` fails, the next `cleanUp` deletes whatever it created.
    */
-  async add(snapshot: Omit<Snapshot, 'id'>, make: () => Promise<void>): Promise<void> {
+  async add(
+    snapshot: Omit<Snapshot, 'id'>,
+    make: () => Promise<void>,
+    signal: AbortSignal,
+  ): Promise<void> {
     const before = this.#readSnapshotIds()
     await make()
-    const id = this.#readSnapshotIds().find(each => !before.includes(each))
-    if (id === undefined) throw new Error('restic did not save a snapshot')
-    this.catalog.snapshots.unshift({ ...snapshot, id })
+    const added = this.#readSnapshotIds().filter(each => !before.includes(each))
+    const listed = added.length > 1 ? await listSnapshots(this.location, this.application, signal) : []
+    const { id = added.length === 1 ? added[0] : undefined, changes } =
+      listed.find(each => added.includes(each.id) && added.includes(each.changes ?? '')) ?? {}
+    if (id === undefined || (snapshot.changes && !changes))
+      throw new Error('restic did not save a snapshot')
+    this.catalog.snapshots.unshift({ ...snapshot, id, changes })
+  }
+
+  /** Adds a snapshot that has a repository of its own, which `fill` must create in the given directory. */
+  async addLinked(
+    snapshot: Snapshot,
+    password: string,
+    fill: (directory: string) => Promise<void>,
+  ): Promise<void> {
+    const unfinished = `${this.makeWorkDirectory()}/linked`
+    await fill(unfinished)
+    await writeFileAtomic(`${unfinished}/snapshot.json`, JSON.stringify({ snapshot, password }))
+    mkdirSync(this.paths.linked, { recursive: true, mode: 0o700 })
+    await renameDurably(unfinished, `${this.paths.linked}/${snapshot.id}`)
+    this.catalog.snapshots.unshift(snapshot)
   }
 
   /**
@@ -237,6 +288,10 @@ export class Repository {
     if (this.#isListed) await writeFileAtomic(this.paths.catalog, JSON.stringify(this.catalog))
   }
 
+  #readLinked(id: string) {
+    return readJson(`${this.paths.linked}/${id}/snapshot.json`, LinkedSnapshot)
+  }
+
   #readSnapshotIds(): string[] {
     return listDirectory(`${this.paths.repository}/snapshots`)
   }
@@ -245,10 +300,6 @@ export class Repository {
 /** Returns a file's modification time, or 0 if the file is missing or inaccessible. */
 export function readModifiedMs(path: string): number {
   return (existsSync(path) && statSync(path, { throwIfNoEntry: false })?.mtimeMs) || 0
-}
-
-export function listDirectory(directory: string): string[] {
-  return existsSync(directory) ? readdirSync(directory) : []
 }
 
 function readJson<T>(path: string, schema: z.ZodType<T>): T | undefined {

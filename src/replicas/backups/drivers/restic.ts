@@ -72,7 +72,7 @@ export async function runRestic(
 
 /**
  * Runs restic on an application's files. restic is confined, so that it can only access those files and
- * a repository on this host.
+ * the repository. It only gets the network if the repository is not a directory on this host.
  * @param confinement.temporary The directory that restic sees as `/tmp`.
  * @throws `ProgramError` with secrets redacted, or the signal's abort reason.
  */
@@ -81,11 +81,19 @@ export async function runResticConfined(
   command: readonly string[],
   { temporary, ...confinement }: Confinement & { readonly temporary: AppDirectory },
 ): Promise<void> {
-  const repository = new AppDirectory(location.repository)
+  const [path] = /(?<=^(local:)?)\/.*/.exec(location.repository) ?? []
   await runConfined(command, {
     ...confinement,
-    write: { '/repository': repository, '/tmp': temporary, ...confinement.write },
-    env: buildResticEnv({ ...location, repository: '/repository' }),
+    write: {
+      ...(path && { '/repository': new AppDirectory(path) }),
+      '/tmp': temporary,
+      ...confinement.write,
+    },
+    hasNetwork: path === undefined,
+    env: {
+      ...location.env,
+      ...buildResticEnv(path ? { ...location, repository: '/repository' } : location),
+    },
     failure: '',
   }).catch(failure => rethrowSanitized(failure, location))
 }
@@ -109,13 +117,24 @@ export async function retryIfLocked<T>(
 /**
  * Returns the `restic backup` options that store a snapshot's metadata in the snapshot itself, so that
  * the repository is self-contained.
+ * @param part `changes` for the second part of a snapshot, which has that tag instead of `volume`
  */
 export function buildSnapshotOptions(
   application: string,
   { volume, ip, generation, sequence, method, bytes, atMs }: Omit<Snapshot, 'id'>,
+  part: 'volume' | 'changes' = 'volume',
 ): string[] {
   const format = FORMAT.number
-  const tags = Object.entries({ format, application, volume, ip, generation, sequence, method, bytes })
+  const tags = Object.entries({
+    format,
+    application,
+    [part]: volume,
+    ip,
+    generation,
+    sequence,
+    method,
+    bytes,
+  })
   return [
     `--host=${application}/${volume}@${ip}`, // restic uses the host name to find the parent snapshot.
     `--time=${new Date(atMs).toISOString().slice(0, 19).replace('T', ' ')}`,
@@ -137,9 +156,17 @@ export async function listSnapshots(
     ['snapshots', '--no-lock', '--json', `--tag=application=${application}`],
     signal,
   )
-  return SnapshotListing.parse(JSON.parse(output) ?? [])
-    .flatMap(({ id, original, time, tags }) => {
-      const { volume, ip, method, ...numbers } = Object.fromEntries(new URLSearchParams(tags.join('&')))
+  const listed = SnapshotListing.parse(JSON.parse(output) ?? []).map(({ tags, ...each }) => ({
+    ...each,
+    tags: Object.fromEntries(new URLSearchParams(tags.join('&'))),
+  }))
+  const keyOf = ({ time, tags }: (typeof listed)[number], part: string) =>
+    JSON.stringify([time, tags[part], tags['ip'], tags['generation'], tags['sequence']])
+  const changesByKey = new Map(listed.map(each => [keyOf(each, 'changes'), each.id]))
+  return listed
+    .flatMap(each => {
+      const { id, original, time } = each
+      const { volume, ip, method, ...numbers } = each.tags
       const atMs = Date.parse(time)
       const snapshot = {
         ...OLDER_SNAPSHOT_TAGS,
@@ -149,6 +176,7 @@ export async function listSnapshots(
           ),
         ),
         id,
+        changes: changesByKey.get(keyOf(each, 'volume')),
         original,
         volume,
         ip,

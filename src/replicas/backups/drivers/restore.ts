@@ -6,13 +6,14 @@
 import { mkdtemp, rm } from 'node:fs/promises'
 import { BASH, streamOutput } from '../../../base/tools/index.ts'
 import {
+  applyFileChanges,
   sanitizeImportedFiles,
   type AppDirectory,
   runConfined,
   type Volumes,
 } from '../../../host/volumes/index.ts'
 import { CONVERT_SNAPSHOT_LAYOUT } from '../../migrations/index.ts'
-import type { Location } from '../schema.ts'
+import type { Location, Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
 import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 
@@ -24,10 +25,10 @@ import { RESTIC, runResticConfined, runRestic } from './restic.ts'
 const RESTORE_CAPABILITIES = ['mknod', 'setfcap']
 /**
  * A script that adds the sparse files and SQLite databases that `copy-special-files.sh` stored
- * separately. The databases are copied instead of moved, because they are on a different mount. Their
+ * separately, which it only does for a volume. The databases are copied instead of moved, because they are on a different mount. Their
  * directories are already in `/files`, and must keep their owners and modes.
  */
-const ADD_COPIES = `cd copies && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
+const ADD_COPIES = `cd copies && { [ -e sparse.tar ] || exit 0; } && tar -xf sparse.tar -C /files --numeric-owner --xattrs --same-owner --same-permissions &&
   cd sqlite && find . -type f -print0 | tar --create --null --no-recursion -T - --hard-dereference --numeric-owner --xattrs |
   tar --extract -C /files --numeric-owner --xattrs --same-owner --same-permissions`
 
@@ -36,8 +37,7 @@ const ADD_COPIES = `cd copies && tar -xf sparse.tar -C /files --numeric-owner --
  * @throws `ProgramError` if restic fails.
  */
 export function readDump(location: Location, id: string, signal: AbortSignal): AsyncGenerator<Buffer> {
-  const command = [...RESTIC, 'dump', '--no-lock', id, '/dump.sql']
-  return streamOutput(io => runRestic(location, command, io), signal)
+  return readFile(location, id, '/dump.sql', signal)
 }
 
 /**
@@ -50,9 +50,13 @@ export async function restoreFiles(
   { repository, volumes }: { readonly repository: Repository; readonly volumes: Volumes },
   {
     id,
+    changes,
     offsite,
     priority = [],
-  }: { id: string; offsite?: Location | undefined; priority?: readonly string[] },
+  }: Pick<Snapshot, 'id' | 'changes'> & {
+    offsite?: Location | undefined
+    priority?: readonly string[]
+  },
   files: AppDirectory,
   signal: AbortSignal,
 ): Promise<void> {
@@ -66,7 +70,7 @@ export async function restoreFiles(
     '--target=/tmp',
     fetched ? 'latest' : id,
   ]
-  await runResticConfined(fetched?.location ?? repository.location, restore, {
+  await runResticConfined(fetched?.location ?? repository.locate(id), restore, {
     temporary: target.directory,
     write: { '/tmp/files': files },
     capabilities: RESTORE_CAPABILITIES,
@@ -78,7 +82,21 @@ export async function restoreFiles(
     failure: 'cannot restore the databases and sparse files:',
     signal,
   })
+  if (changes !== undefined) {
+    const archive = readFile(offsite ?? repository.locate(id), changes, '/changes.tar', signal)
+    await applyFileChanges(volumes, archive, files, signal)
+  }
   await sanitizeImportedFiles(files)
+}
+
+function readFile(
+  location: Location,
+  id: string,
+  path: string,
+  signal: AbortSignal,
+): AsyncGenerator<Buffer> {
+  const command = [...RESTIC, 'dump', '--no-lock', id, path]
+  return streamOutput(io => runRestic(location, command, io), signal)
 }
 
 /**

@@ -1,28 +1,46 @@
 /** Takes a consistent snapshot of a volume while its services keep writing to it. */
 import { createHash } from 'node:crypto'
 import { Readable } from 'node:stream'
-import { assert, BASH } from '../../../base/tools/index.ts'
+import { assert, BASH, streamInput } from '../../../base/tools/index.ts'
 import {
   type AppDirectory,
   type Container,
   copySqliteAndSparseFiles,
   buildDatabaseCommand,
+  FileChanges,
   supportsSqlDump,
   listFiles,
+  listParentDirectories,
+  listSandboxPaths,
+  type LiveFiles,
+  toSandboxMounts,
   type Volumes,
-  withContainerPaused,
 } from '../../../host/volumes/index.ts'
-import type { Snapshot } from '../schema.ts'
+import type { Location, Snapshot } from '../schema.ts'
 import type { Repository } from './repository.ts'
-import { LOW_PRIORITY, buildSnapshotOptions, RESTIC, runResticConfined, UNSHARED } from './restic.ts'
+import {
+  LOW_PRIORITY,
+  buildSnapshotOptions,
+  RESTIC,
+  runRestic,
+  runResticConfined,
+  UNSHARED,
+} from './restic.ts'
 
-interface Source {
+export interface Source {
   readonly volumes: Volumes
-  readonly directory: AppDirectory
-  /** The database server's container. Every backup method except `files` requires it. */
+  readonly files: LiveFiles
+  /**
+   * The volume's directory. Undefined for files in a writable layer, where SQLite's locks wouldn't work,
+   * because the application locks the overlay's files. Their databases are copied like other files.
+   */
+  readonly volume: AppDirectory | undefined
+  /** The database server's container, which a dump requires. */
   readonly container: Container | undefined
   /** If true, the database dump is aborted as soon as it blocks one of the application's queries. */
   readonly yields: boolean
+  /** If false, files that change while they are copied stay inconsistent. */
+  readonly copiesChanges: boolean
 }
 
 /**
@@ -31,27 +49,29 @@ interface Source {
  */
 const DUMP = '{ "${@:1:$0}" || kill -KILL 0; } | "${@:$0+1}"'
 /**
- * A script that runs `restic backup`. restic exits with status 3 if it couldn't read some files. The
- * script treats that as success if those files were merely deleted during the backup.
+ * A script that runs `restic backup`. Its input has the paths to back up, an empty entry, and the lines of
+ * an exclude file. restic exits with status 3 if it couldn't read some files. The script treats that as
+ * success if those files were merely deleted or replaced during the backup.
  */
-const BACK_UP_FILES = `cat >/tmp/exclude; status=0
-  "$@" --exclude-file=/tmp/exclude files copies 2>/tmp/errors || status=$?
-  if [ $status = 3 ] && ! grep -qvE ': no such file or directory$|^Warning|^$' /tmp/errors; then exit 0; fi
+const BACK_UP_FILES = String.raw`while IFS= read -r -d '' path && [ -n "$path" ]; do
+    [[ ! -e $path && ! -L $path ]] || printf '%s\0' "$path"
+  done >/tmp/paths; printf 'copies\0' >>/tmp/paths; cat >/tmp/exclude; status=0
+  "$@" --exclude-file=/tmp/exclude --files-from-raw=/tmp/paths 2>/tmp/errors || status=$?
+  if [ $status = 3 ] && ! grep -qvE ': (no such file or directory|not a directory)$|changed type|does not exist, skipping$|^Warning|^$' /tmp/errors; then exit 0; fi
   tail -n 5 /tmp/errors >&2; exit $status`
 /** Matches database files that change even when the data doesn't. */
 const VOLATILE_FILES = /-shm$|(^|\/)pg_stat_tmp(\/|$)/
 
-/**
- * Returns the disk space that a volume's files use, in bytes, and a digest that changes whenever a file
- * is written.
- */
-export async function scanVolume(directory: AppDirectory, nowMs: number, signal: AbortSignal) {
+/** Returns the disk space that the files use, in bytes, and a digest that changes whenever one is written. */
+export async function scanFiles({ directories, paths }: LiveFiles, nowMs: number, signal: AbortSignal) {
   const hash = createHash('sha256')
+  const included = new Set(paths)
+  const byPrefix = Object.entries(directories).map(([place, directory]) => [`${place}/`, directory])
   let total = 0
-  for await (const { rawPath, type, bytes, allocatedBytes, changedMs } of listFiles(
-    { '': directory },
-    signal,
-  )) {
+  for await (const entry of listFiles(Object.fromEntries(byPrefix), signal)) {
+    const { prefix, path, type, bytes, allocatedBytes, changedMs } = entry
+    const rawPath = prefix + entry.rawPath
+    if (paths && ![path, ...listParentDirectories(path)].some(each => included.has(each))) continue
     if (VOLATILE_FILES.test(rawPath) || (bytes === 0 && rawPath.endsWith('-wal'))) continue
     hash.update(type === 'd' ? `${rawPath}\0` : `${bytes} ${changedMs} ${rawPath}\0`)
     if (type === 'd') continue
@@ -64,28 +84,35 @@ export async function scanVolume(directory: AppDirectory, nowMs: number, signal:
 }
 
 /**
- * Takes a snapshot with the backup method in `snapshot.method`, and adds it to the catalog.
- * @throws `ProgramError` or the signal's abort reason. In both cases, nothing is added to the catalog.
+ * Takes a snapshot in the repository at `location`, with the backup method in `snapshot.method`. If files
+ * change in the meantime, a second restic snapshot gets the changes.
+ * @param repository This host's repository, for temporary files.
+ * @throws `ProgramError`, `TooBusyError`, or the signal's abort reason.
  */
 export async function takeSnapshot(
   repository: Repository,
+  location: Location,
   snapshot: Omit<Snapshot, 'id'>,
   source: Source,
   signal: AbortSignal,
 ): Promise<void> {
   const { method } = snapshot
   const { container, yields } = source
-  const backUp = [...RESTIC, 'backup', ...buildSnapshotOptions(repository.application, snapshot)]
-  const copyFiles = (...priority: string[]) =>
-    backUpFiles(repository, source, [...priority, ...backUp], signal)
-  if (method === 'files') return await repository.add(snapshot, () => copyFiles(...LOW_PRIORITY))
-  assert(container !== undefined, 'a database is copied through its container')
+  const env = { TMPDIR: repository.makeWorkDirectory() }
+  const backUp = (part?: 'changes') => [
+    ...LOW_PRIORITY,
+    ...RESTIC,
+    'backup',
+    '--option=rest.connections=2', // Each connection needs a temporary file of 16 MiB.
+    ...buildSnapshotOptions(repository.application, snapshot, part),
+  ]
   if (supportsSqlDump(method)) {
+    assert(container !== undefined, 'a database is dumped through its container')
     const dump = [
       ...LOW_PRIORITY,
       ...buildDatabaseCommand(container, method, 'dump', yields ? 'yield' : ''),
     ]
-    const store = [...LOW_PRIORITY, ...backUp, '--stdin', '--stdin-filename=dump.sql']
+    const store = [...backUp(), '--stdin', '--stdin-filename=dump.sql']
     const command = [
       ...UNSHARED,
       ...BASH,
@@ -97,11 +124,13 @@ export async function takeSnapshot(
       ...dump,
       ...store,
     ]
-    return await repository.add(snapshot, () => repository.run(command, { signal }))
+    return void (await runRestic(location, command, { env, signal }))
   }
-  // Copy once before pausing the database, so that only later changes are copied during the pause.
-  await copyFiles(...LOW_PRIORITY)
-  await repository.add(snapshot, () => withContainerPaused(container, copyFiles))
+  await using changes = await FileChanges.begin(source.volumes, source.files, signal)
+  const databases = await backUpFiles(location, source, backUp(), signal)
+  if (!source.copiesChanges || !(await changes.copy(databases))) return
+  const store = [...backUp('changes'), '--stdin', '--stdin-filename=changes.tar']
+  await streamInput(changes.pack(), io => runRestic(location, store, { ...io, env }), signal)
 }
 
 /**
@@ -120,24 +149,30 @@ export function toExactExcludePattern(path: string): string {
 }
 
 /**
- * Backs up a volume's files with restic. The snapshot contains two directories: `files`, and `copies`
- * for the SQLite databases and sparse files (see `copy-special-files.sh`).
+ * Backs up files with restic. The snapshot contains two directories: `files`, and `copies` for a volume's
+ * SQLite databases and sparse files (see `copy-special-files.sh`).
+ * @returns the files of the SQLite databases
  */
 async function backUpFiles(
-  repository: Repository,
-  { volumes, directory }: Source,
+  location: Location,
+  { volumes, files, volume }: Source,
   command: readonly string[],
   signal: AbortSignal,
-): Promise<void> {
-  await repository.create(signal)
+): Promise<readonly string[]> {
   await using copies = await volumes.snapshots.createTemporaryDirectory()
   await using temporary = await volumes.snapshots.createTemporaryDirectory()
-  const replaced = await copySqliteAndSparseFiles(directory, copies.directory, signal)
+  const { replaced = [], databases = [] } = volume
+    ? await copySqliteAndSparseFiles(volume, copies.directory, signal)
+    : {}
   const patterns = replaced.map(path => `${toExactExcludePattern(`/files${path.slice(1)}`)}\n`)
-  await runResticConfined(repository.location, ['sh', '-c', BACK_UP_FILES, 'restic', ...command], {
+  await runResticConfined(location, [...BASH, '-c', BACK_UP_FILES, 'restic', ...command], {
     temporary: temporary.directory,
-    read: { '/files': directory, '/copies': copies.directory },
-    input: Readable.from([Buffer.from(patterns.join(''), 'latin1')]),
+    read: { ...toSandboxMounts(files), '/copies': copies.directory },
+    input: Readable.from([
+      Buffer.from(`${listSandboxPaths(files)}\0`),
+      Buffer.from(patterns.join(''), 'latin1'),
+    ]),
     signal,
   })
+  return databases
 }

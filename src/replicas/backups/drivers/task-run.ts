@@ -16,7 +16,7 @@ import {
 import type { Problem, Snapshot } from '../schema.ts'
 import { NO_ROOM } from '../sentences.ts'
 import type { Repository } from './repository.ts'
-import { DamagedError, type Task } from './tasks.ts'
+import { DamagedError, NoRoomError, type Task } from './task.ts'
 
 /**
  * A task times out so that a hang raises an alert. It gets `ms` plus the time to transfer its data over
@@ -29,8 +29,6 @@ const DISK_POLL_MS = 250
  * snapshots.
  */
 const EXPIRED_MIN = 4
-
-class NoRoomError extends Error {}
 
 export class TaskRun {
   readonly #repository: Repository
@@ -54,7 +52,7 @@ export class TaskRun {
    * due. The caller must hold the repository's lock.
    * @throws If the catalog can't be saved.
    */
-  async run(task: Task): Promise<void> {
+  async run(task: Task, isBeforeChange = false): Promise<void> {
     const repository = this.#repository
     const clock = this.#clock
     const signal = this.#signal
@@ -78,6 +76,7 @@ export class TaskRun {
       digest = await task.run({
         last,
         signal,
+        isBeforeChange,
         extendTimeout: expect,
         withDiskLimit: (work, bytesMin) => this.#withDiskLimit(work, bytesMin),
       })

@@ -16,8 +16,9 @@ import { mergeSnapshotCopies } from '../listing.ts'
 import { EARLY_DELETION } from '../retention.ts'
 import { DAY_MS } from '../rules.ts'
 import { Backups } from './backups.ts'
-import { pullSnapshot, readPiece } from './pull.ts'
-import { listDirectory, Repository } from './repository.ts'
+import { listDirectory, readPiece } from './pieces.ts'
+import { pullSnapshot } from './pull.ts'
+import { Repository } from './repository.ts'
 import { ensureOffsiteWritable, listSnapshots } from './restic.ts'
 import { restoreFiles } from './restore.ts'
 import { TaskRun } from './task-run.ts'
@@ -224,8 +225,8 @@ test('idle connections from other processes cannot keep a host from pulling a sn
   const known = readListeningPorts()
   const flooded = Promise.withResolvers<void>()
   const read = (piece: Parameters<typeof readPiece>[1]) =>
-    flooded.promise.then(() => readPiece(source.repository, piece))
-  const pulled = pullSnapshot(target.repository, id, 'a'.repeat(32), read, signal)
+    flooded.promise.then(() => readPiece(source.repository.paths.repository, piece))
+  const pulled = pullSnapshot(target.repository, { id }, 'a'.repeat(32), read, signal)
   const findPort = () => readListeningPorts().find(port => !known.includes(port)) ?? 0
   const port = await eventually(findPort, Boolean, 1)
   let displaced = 0

@@ -1,85 +1,35 @@
 /** Defines the backup tasks that this host runs for one application. */
-import { type Clock, FORMAT, type Log, ProgramError, sleep } from '../../../base/tools/index.ts'
-import type { Peers } from '../../../cluster/peers/index.ts'
-import { supportsSqlDump } from '../../../host/volumes/index.ts'
-import type { Engine } from '../../../host/volumes/schema.ts'
-import {
-  type ApplicationStorage,
-  findRunningDatabaseContainer,
-  findDatabaseServer,
-} from '../../applications/index.ts'
+import { messageOf, ProgramError } from '../../../base/tools/index.ts'
+import { findDatabaseServer } from '../../applications/index.ts'
 import type { Release, Volume } from '../../applications/schema.ts'
+import { byNewest } from '../listing.ts'
 import {
   DAY_MS,
-  FAILURES_MIN,
-  resolveBackupIntervalMs,
-  isBackedUp,
-  isBackupLate,
   findLatestBackup,
+  INTERVAL_MS,
+  isBackedUp,
   VERIFY_INTERVAL_MS,
+  WRITTEN_FILES,
 } from '../rules.ts'
-import type { BackupSettings, Location, Run } from '../schema.ts'
+import type { BackupSettings, Location, Snapshot } from '../schema.ts'
+import { NO_ROOM } from '../sentences.ts'
+import { Inbox } from './inbox.ts'
 import { Offsite } from './offsite.ts'
-import { pullSnapshot, derivePullToken } from './pull.ts'
+import { deriveToken, type Piece, PIECE_TIMEOUT_MS } from './pieces.ts'
+import { pullSnapshot } from './pull.ts'
 import type { Repository } from './repository.ts'
 import { LOW_PRIORITY, RESTIC } from './restic.ts'
-import { scanVolume, takeSnapshot } from './snapshot.ts'
+import {
+  type CopyKind,
+  DamagedError,
+  NoRoomError,
+  type RunContext,
+  type Task,
+  type TaskDeps,
+} from './task.ts'
 import { verifySnapshot } from './verify.ts'
+import { VolumeBackup } from './volume-backup.ts'
 
-export interface TaskDeps {
-  readonly clock: Clock
-  readonly log: Log
-  readonly storage: ApplicationStorage
-  readonly peers: Pick<Peers, 'ask'>
-  readonly ip: string
-  /** Returns the name of the alive member that has the given IP address, if there is one. */
-  readonly nodeAt: (ip: string | undefined) => string | undefined
-}
-
-/**
- * The ways to copy data. `snapshot` backs up a volume into this host's repository, `pull` copies a
- * snapshot from another host's repository, and `upload` copies a snapshot to the off-site repository.
- */
-type CopyKind = 'snapshot' | 'pull' | 'upload'
-
-export interface Task {
-  /** `check` looks for damage in a repository, and `verify` restores a volume's snapshot as a test. */
-  readonly kind: CopyKind | 'check' | 'verify'
-  /** The task's display name, which is also its key in the catalog. */
-  readonly name: string
-  readonly volume?: Volume
-  readonly intervalMs: number
-  /**
-   * Returns the time up to which the task's latest copy includes all writes, or undefined if there is
-   * no copy. For `verify`, returns the time at which the test last passed.
-   */
-  readonly untilMs: () => number | undefined
-  /**
-   * Runs the task. The returned value is stored as the run's `digest`, and the next run receives it in
-   * `last`.
-   */
-  readonly run: (context: RunContext) => Promise<string | undefined>
-}
-
-export interface RunContext {
-  readonly last: Run | undefined
-  readonly signal: AbortSignal
-  /** Restarts the task's timeout, allowing enough time to process `bytes` bytes. */
-  readonly extendTimeout: (bytes: number) => void
-  /**
-   * Runs work that uses disk space, and aborts the work if it exceeds the disk limits for backups.
-   * @param bytesMin The work isn't begun unless this much space may be used.
-   */
-  readonly withDiskLimit: (
-    work: (signal: AbortSignal) => Promise<void>,
-    bytesMin?: number,
-  ) => Promise<void>
-}
-
-/** Thrown when `restic check` finds that a repository is damaged. */
-export class DamagedError extends Error {}
-
-const PIECE_TIMEOUT_MS = 60_000
 /** The data is split into this many subsets, and each daily check reads one of them. */
 const CHECK_PARTS = 7
 
@@ -99,33 +49,43 @@ export class Tasks {
    * that any uploaded file that a database row refers to is in the backup too.
    */
   list(settings: BackupSettings): Task[] {
-    const { offsite, sources } = settings
-    const volumes = (this.#release.volumes ?? []).filter(({ name }) => isBackedUp(name, settings))
-    const localVolumes = volumes
-      .filter(({ ip }) => ip === this.#deps.ip)
-      .sort(
-        (a, b) =>
-          Number(this.#findDatabaseEngine(a) === 'files') -
-          Number(this.#findDatabaseEngine(b) === 'files'),
-      )
-    const copy = (kind: CopyKind, volume: Volume, run: Task['run']): Task => ({
+    const { offsite, sources, written } = settings
+    const { ip: ownIp } = this.#deps
+    const { hosts = {} } = this.#release
+    const writtenFiles = Object.entries(hosts).flatMap(([host, ip]) =>
+      (ip === ownIp ? written : sources[ip])
+        ? { name: WRITTEN_FILES, host, ip, generation: 0, users: [] }
+        : [],
+    )
+    const volumes: Volume[] = [
+      ...(this.#release.volumes ?? []).filter(({ name }) => isBackedUp(name, settings)),
+      ...writtenFiles,
+    ]
+    const holdsFiles = ({ name }: Volume) =>
+      Number(findDatabaseServer(name, this.#release) === undefined)
+    const backups = volumes
+      .filter(({ ip }) => ip === ownIp)
+      .sort((a, b) => holdsFiles(a) - holdsFiles(b))
+      .map(volume => ({
+        volume,
+        backup: new VolumeBackup(this.#repository, volume, this.#release, settings, this.#deps),
+      }))
+    const uploaded = backups.filter(
+      ({ volume }) => volume.name !== WRITTEN_FILES || written?.isUploaded,
+    )
+    const copy = (
+      kind: CopyKind,
+      volume: Volume,
+      findLatest: () => Snapshot | undefined,
+      run: Task['run'],
+    ): Task => ({
       kind,
-      name: `${kind} of ${volume.name}${kind === 'pull' ? ` from ${volume.host}` : ''}`,
+      name: toTaskName(kind, volume),
       volume,
-      intervalMs: resolveBackupIntervalMs(this.#findDatabaseEngine(volume), settings),
-      untilMs: () => this.#findLatestBackup(volume)?.untilMs,
+      intervalMs: settings.interval ?? INTERVAL_MS,
+      untilMs: () => withData(findLatest())?.untilMs,
       run,
     })
-    const upload = (volume: Volume, to: Location): Task => {
-      const task = copy('upload', volume, context => this.#uploadLatestBackup(volume, to, context))
-      const { catalog } = this.#repository
-      const untilMs = () =>
-        catalog.snapshots.find(
-          ({ id, generation }) =>
-            generation === volume.generation && catalog.runs[task.name]?.digest?.startsWith(id),
-        )?.untilMs
-      return { ...task, untilMs }
-    }
     // A backup host tests its own copies. A database is tested next to its data instead, because only that
     // host has the server's image and files.
     const testedVolumes = volumes.filter(({ ip = '', users }) => {
@@ -135,17 +95,34 @@ export class Tasks {
     })
     const daily = { kind: 'check', intervalMs: DAY_MS, untilMs: () => undefined } as const
     return [
-      ...localVolumes.map(volume =>
-        copy('snapshot', volume, context => this.#snapshot(volume, settings, context)),
+      ...backups.map(({ volume, backup }) =>
+        copy(
+          'snapshot',
+          volume,
+          () => backup.findLatest(),
+          context => backup.run(context),
+        ),
       ),
       ...volumes.flatMap(volume => {
         const password = sources[volume.ip ?? '']
-        return password ? copy('pull', volume, context => this.#pull(volume, password, context)) : []
+        const findLatest = () => this.#findLatestBackup(volume)
+        return password
+          ? copy('pull', volume, findLatest, context => this.#pull(volume, password, context))
+          : []
       }),
-      ...(offsite ? localVolumes.map(volume => upload(volume, offsite)) : []),
+      ...(offsite
+        ? uploaded.map(({ volume, backup }) =>
+            copy(
+              'upload',
+              volume,
+              () => this.#findUploaded(volume, backup),
+              context => this.#upload(volume, backup, offsite, context),
+            ),
+          )
+        : []),
       ...testedVolumes.map(volume => this.#buildTestRestore(volume)),
       { ...daily, name: 'check', run: context => this.#checkLocalRepository(context) },
-      ...(offsite && localVolumes.length > 0
+      ...(offsite && uploaded.length > 0
         ? [
             {
               ...daily,
@@ -162,8 +139,10 @@ export class Tasks {
     const repository = this.#repository
     const name = `test restore of ${volume.name} from ${volume.host}`
     const run = async ({ last, extendTimeout, withDiskLimit }: RunContext) => {
-      const snapshot = this.#findLatestBackup(volume)
-      if (snapshot === undefined) return last?.digest
+      const isOwn = volume.ip === this.#deps.ip
+      if (isOwn && repository.catalog.lacksRoom?.includes(volume.name)) throw new NoRoomError(NO_ROOM)
+      const snapshot = withData(this.#findLatestBackup(volume))
+      if (snapshot === undefined) return volume.name === WRITTEN_FILES ? undefined : last?.digest
       extendTimeout(snapshot.bytes)
       const stores = { repository, volumes: storage.volumes }
       await withDiskLimit(
@@ -176,122 +155,76 @@ export class Tasks {
     return { kind: 'verify', name, volume, intervalMs: VERIFY_INTERVAL_MS, untilMs, run }
   }
 
-  async #snapshot(
-    volume: Volume,
-    settings: BackupSettings,
-    { last, signal, extendTimeout, withDiskLimit }: RunContext,
-  ) {
-    const { clock, storage, ip } = this.#deps
-    const { volumes } = storage
-    const method = this.#findDatabaseEngine(volume)
-    const latest = this.#findLatestBackup(volume)
-    // `open` verifies the volume, because an empty or unrelated directory must never become the latest
-    // snapshot.
-    const { directory } = await volumes.open(volume.name)
-    if (directory === undefined)
-      throw new Error(
-        'Muster cannot read a volume that is managed by another volume driver. Add the volume to backup.exclude',
-      )
-    // Wait if necessary, so that two snapshots never have the same timestamp in seconds.
-    if (Math.abs(clock.wallMs() - (latest?.untilMs ?? 0)) < 1_000) await sleep(clock, 1_000, signal)
-    const nowMs = Math.floor(clock.wallMs())
-    const atMs = nowMs - (nowMs % 1_000) // restic only accepts whole seconds.
-    const { digest, bytes } = await scanVolume(directory, nowMs, signal)
-    // Skip the snapshot if nothing changed. Still take one every day, because a write to a
-    // memory-mapped file may not update the file's timestamps.
-    if (latest && digest === last?.digest && latest.atMs <= nowMs && nowMs < latest.atMs + DAY_MS) {
-      latest.untilMs = atMs
-      return digest
-    }
-    extendTimeout(bytes)
-    const container = await findRunningDatabaseContainer(storage, volume.name)
-    if (method !== 'files' && container === undefined) throw new Error('its database is not running')
-    // A dump normally aborts as soon as it blocks one of the application's queries. Once dumps keep
-    // failing and the backup is late, let the dump run anyway, so that an application that locks a
-    // table every minute still gets backed up.
-    const keepsFailing = (last?.failures ?? 0) >= FAILURES_MIN
-    const yields =
-      !keepsFailing ||
-      (latest !== undefined &&
-        !isBackupLate(latest.untilMs, resolveBackupIntervalMs(method, settings), last, nowMs))
-    const { name, generation } = volume
-    const snapshot = {
-      format: FORMAT.number,
-      volume: name,
-      ip,
-      generation,
-      sequence: await volumes.allocateSequenceNumber(name, latest?.sequence),
-      method,
-      bytes,
-      atMs,
-      untilMs: atMs,
-      storedMs: nowMs,
-    }
-    const take = (how: Engine) =>
-      withDiskLimit(limited =>
-        takeSnapshot(
-          this.#repository,
-          { ...snapshot, method: how },
-          { volumes, directory, container, yields },
-          limited,
-        ),
-      )
-    try {
-      await take(method)
-    } catch (failure) {
-      // If dumps keep failing, pause the database and copy its files once a day instead. The failure is
-      // rethrown, so that it still raises an alert.
-      const needsFallback = keepsFailing && nowMs > (latest?.untilMs ?? 0) + DAY_MS
-      if (supportsSqlDump(method) && needsFallback && failure instanceof ProgramError)
-        await take('paused')
-      throw failure
-    }
-    return digest
-  }
-
   async #pull(
     volume: Volume,
     password: string,
     { signal, extendTimeout, withDiskLimit }: RunContext,
   ): Promise<undefined> {
-    const { peers, nodeAt, clock } = this.#deps
-    const { application } = this.#repository
+    const { peers, nodeAt, clock, log } = this.#deps
+    const repository = this.#repository
+    const { application } = repository
     const node = nodeAt(volume.ip) ?? volume.host
     const localSnapshot = this.#findLatestBackup(volume)
-    const { snapshots } = await peers.ask(node, 'GET /internal/backups', { application }, { signal })
-    const remoteSnapshot = findLatestBackup(snapshots, volume)
-    const storedMs = Math.floor(clock.wallMs())
-    if (remoteSnapshot === undefined) return
-    const { id, untilMs } = remoteSnapshot
-    if (localSnapshot?.original === id) return void (localSnapshot.untilMs = untilMs)
-    const request = { application, token: derivePullToken(password) }
-    extendTimeout(remoteSnapshot.bytes)
-    await withDiskLimit(limited =>
-      this.#repository.add({ ...remoteSnapshot, original: id, storedMs, isPinned: undefined }, () =>
-        pullSnapshot(
-          this.#repository,
-          id,
-          password,
-          piece =>
-            peers.ask(
-              node,
-              'GET /internal/backup-file',
-              { ...request, ...piece },
-              { signal: limited, timeoutMs: PIECE_TIMEOUT_MS },
-            ),
-          limited,
-        ),
-      ),
+    const { snapshots, inInbox = [] } = await peers.ask(
+      node,
+      'GET /internal/backups',
+      { application },
+      { signal },
     )
+    const [remote] = [snapshots, inInbox]
+      .flatMap(all => findLatestBackup(all, volume) ?? [])
+      .sort(byNewest)
+    if (remote === undefined) return
+    if (localSnapshot?.original === remote.id) return void (localSnapshot.untilMs = remote.untilMs)
+    const snapshot = {
+      ...remote,
+      original: remote.id,
+      storedMs: Math.floor(clock.wallMs()),
+      isPinned: undefined,
+    }
+    extendTimeout(remote.bytes)
+    if (inInbox.includes(remote)) {
+      const inbox = new Inbox(repository, remote.ip, password)
+      return void (await withDiskLimit(async limited => {
+        await inbox.keep(snapshot)
+        // The other host may be running its next backup, so the next pull tries again.
+        await inbox
+          .prune(limited)
+          .catch(failure =>
+            log.warn({ application, reason: messageOf(failure) }, 'cannot prune an inbox'),
+          )
+      }))
+    }
+    const request = { application, token: deriveToken('pull', password) }
+    await withDiskLimit(limited => {
+      const options = { signal: limited, timeoutMs: PIECE_TIMEOUT_MS }
+      const read = (piece: Piece) =>
+        peers.ask(node, 'GET /internal/backup-file', { ...request, ...piece }, options)
+      return repository.add(
+        snapshot,
+        () => pullSnapshot(repository, remote, password, read, limited),
+        limited,
+      )
+    })
   }
 
-  async #uploadLatestBackup(volume: Volume, location: Location, { signal, extendTimeout }: RunContext) {
+  /** @returns the ID of the snapshot that was copied from this host's repository */
+  async #upload(volume: Volume, backup: VolumeBackup, location: Location, context: RunContext) {
+    if (backup.isDirect) return void (await backup.runInBucket(location, context))
     const latest = this.#findLatestBackup(volume)
     if (latest === undefined) return undefined
-    extendTimeout(latest.bytes)
-    const offsite = new Offsite(this.#repository, location, this.#deps)
-    await offsite.upload(latest, signal)
+    context.extendTimeout(latest.bytes)
+    await new Offsite(this.#repository, location, this.#deps).upload(latest, context.signal)
     return latest.id
+  }
+
+  #findUploaded(volume: Volume, backup: VolumeBackup): Snapshot | undefined {
+    const { snapshots, runs } = this.#repository.catalog
+    const { digest } = runs[toTaskName('upload', volume)] ?? {}
+    const copied = snapshots.find(
+      ({ id, generation }) => generation === volume.generation && digest?.startsWith(id),
+    )
+    return copied ?? backup.findLatestDirect('bucket')
   }
 
   async #checkLocalRepository({
@@ -330,8 +263,13 @@ export class Tasks {
   #findLatestBackup(volume: Volume) {
     return findLatestBackup(this.#repository.catalog.snapshots, volume)
   }
+}
 
-  #findDatabaseEngine({ name }: Volume): Engine {
-    return findDatabaseServer(name, this.#release)?.engine ?? 'files'
-  }
+function toTaskName(kind: CopyKind, { name, host }: Volume): string {
+  return `${kind} of ${name}${kind === 'pull' ? ` from ${host}` : ''}`
+}
+
+/** Returns undefined for the empty snapshot that says that no files are left outside the volumes. */
+function withData(snapshot: Snapshot | undefined): Snapshot | undefined {
+  return snapshot?.volume === WRITTEN_FILES && snapshot.bytes === 0 ? undefined : snapshot
 }

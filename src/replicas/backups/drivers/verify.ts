@@ -25,14 +25,15 @@ const SERVER_LIMITS = { Memory: Math.floor(totalmem() / 2), CpuShares: 16 }
  */
 export async function verifySnapshot(
   stores: { readonly repository: Repository; readonly volumes: Volumes },
-  { id, volume, method }: Snapshot,
+  { id, changes, volume, method }: Snapshot,
   release: Release,
   signal: AbortSignal,
 ): Promise<void> {
-  const { application, location } = stores.repository
+  const { application } = stores.repository
+  const location = stores.repository.locate(id)
   const source: Source = supportsSqlDump(method)
     ? createArchiveSource({ format: 'sql', chunks: readDump(location, id, signal) })
-    : ({ files }) => restoreFiles(stores, { id, priority: LOW_PRIORITY }, files, signal)
+    : ({ files }) => restoreFiles(stores, { id, changes, priority: LOW_PRIORITY }, files, signal)
   const found = findDatabaseServer(volume, release)
   // A server whose files are spread over several volumes can't start on one of them.
   const canStart =

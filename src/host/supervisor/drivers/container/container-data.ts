@@ -1,4 +1,5 @@
 /** Finds the files that a container wrote outside its named volumes. */
+import { readFileSync } from 'node:fs'
 import { posix } from 'node:path'
 import * as z from 'zod'
 import {
@@ -7,6 +8,7 @@ import {
   type InspectedContainer,
   startedAtMs,
 } from '../../../../base/docker/index.ts'
+import { tryProcAccess } from '../../../../base/tools/index.ts'
 import {
   AppDirectory,
   classifyPath,
@@ -242,11 +244,16 @@ async function findDatabases(
 }
 
 /**
- * Returns the host directory that holds a container's writable layer. Only the overlay2 storage driver
- * reports it, so the result is undefined for other drivers.
+ * Returns the host directory that holds a container's writable layer, or undefined if its root isn't an
+ * overlay. With containerd's image store, Docker doesn't report it, so only a running container has one.
  */
-function findWritableLayer({ GraphDriver }: InspectedContainer): AppDirectory | undefined {
-  const path = GraphDriver?.Data?.UpperDir
+export function findWritableLayer({
+  GraphDriver,
+  State,
+}: InspectedContainer): AppDirectory | undefined {
+  const mounts = tryProcAccess('', () => readFileSync(`/proc/${State.Pid}/mounts`, 'utf8'))
+  const path =
+    /^\S+ \/ overlay \S*\bupperdir=(\/[^,\s\\]+),/m.exec(mounts)?.[1] ?? GraphDriver?.Data?.UpperDir
   return path ? new AppDirectory(path) : undefined
 }
 

@@ -248,6 +248,10 @@ export class ContainerRuntime implements Runtime {
   }
 
   saveRecord({ wasReady, mustRestart }: RecordedState): void {
+    if (wasReady) {
+      const { mounts, volumes } = this.#volumeUserOf(this.#spec)
+      for (const { volume } of mounts) volumes?.markServed(volume)
+    }
     if (this.#record === undefined) return
     this.#recordFile.save({ ...this.#record, ready: wasReady, mustRestart })
     if (wasReady) this.#hasRestartFailed = false

@@ -16,7 +16,7 @@ import {
 } from '../../../../base/tools/index.ts'
 import { hasLimits, type ServiceSpec } from '../../spec.ts'
 
-const CGROUPS = '/sys/fs/cgroup'
+export const CGROUPS = '/sys/fs/cgroup'
 const ROOT_SLICE = 'muster.slice'
 /**
  * Each application has its own systemd slice. Services that have a resource limit but are defined in
@@ -242,7 +242,7 @@ function detectNoExpansionOption(): string[] {
  * With v1, each controller has its own, and the default is the hierarchy in which systemd tracks
  * processes.
  */
-function findCgroupRoot(controller?: 'pids' | 'memory'): string {
+export function findCgroupRoot(controller?: 'pids' | 'memory'): string {
   if (existsSync(`${CGROUPS}/cgroup.controllers`)) return CGROUPS
   return `${CGROUPS}/${controller ?? (existsSync(`${CGROUPS}/unified`) ? 'unified' : 'systemd')}`
 }
@@ -261,7 +261,7 @@ function readText(path: string): string {
  * Calls `use`, and returns `fallback` if the cgroup no longer exists. systemd can delete an empty
  * cgroup at any time, after which its open files fail with ENODEV.
  */
-function ignoreDeletedCgroup<T>(fallback: T, use: () => T): T {
+export function ignoreDeletedCgroup<T>(fallback: T, use: () => T): T {
   try {
     return tryProcAccess(fallback, use)
   } catch (failure) {

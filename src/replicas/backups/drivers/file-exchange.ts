@@ -1,0 +1,60 @@
+/** Answers other hosts' requests for the files of one application's repositories. A token decides what a host may do. */
+import { RefusedError, type RequestOf } from '../../../cluster/api/index.ts'
+import type { BackupSettings } from '../schema.ts'
+import { Inbox } from './inbox.ts'
+import { deriveToken, isValidToken, PIECE_TIMEOUT_MS, readPiece } from './pieces.ts'
+import type { Repository } from './repository.ts'
+import type { TaskDeps } from './task.ts'
+
+export class FileExchange {
+  readonly #repository: Repository
+  readonly #settings: BackupSettings | undefined
+  readonly #deps: Pick<TaskDeps, 'peers' | 'nodeAt'>
+
+  constructor(
+    repository: Repository,
+    settings: BackupSettings | undefined,
+    deps: Pick<TaskDeps, 'peers' | 'nodeAt'>,
+  ) {
+    this.#repository = repository
+    this.#settings = settings
+    this.#deps = deps
+  }
+
+  /** @throws RefusedError if the token matches no password, or NotFoundError */
+  read({ token, isOutgoing, ...piece }: RequestOf<'GET /internal/backup-file'>) {
+    const { paths } = this.#repository
+    if (this.#settings && isValidToken(token, 'pull', this.#settings.password))
+      return readPiece(isOutgoing ? paths.outgoing : paths.repository, piece)
+    return readPiece(this.#findSender(token).inbox.directory, piece)
+  }
+
+  /** @throws RefusedError if the token matches no password, or if the disk is too full */
+  async changeInbox({
+    application,
+    token,
+    path,
+    isUnlock,
+  }: RequestOf<'POST /internal/backup-file'>): Promise<void> {
+    const { peers, nodeAt } = this.#deps
+    const { ip, password, inbox } = this.#findSender(token)
+    if (isUnlock) return inbox.unlock(path)
+    const request = { application, token: deriveToken('pull', password), isOutgoing: true }
+    await inbox.add(path, piece =>
+      peers.ask(
+        nodeAt(ip) ?? ip,
+        'GET /internal/backup-file',
+        { ...request, ...piece },
+        { timeoutMs: PIECE_TIMEOUT_MS },
+      ),
+    )
+  }
+
+  #findSender(token: string) {
+    const sources = Object.entries(this.#settings?.sources ?? {})
+    const [ip, password] = sources.find(([, each]) => isValidToken(token, 'push', each)) ?? []
+    if (ip === undefined || password === undefined)
+      throw new RefusedError('the password does not match these backups. Deploy again, without --skip')
+    return { ip, password, inbox: new Inbox(this.#repository, ip, password) }
+  }
+}
