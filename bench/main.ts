@@ -16,6 +16,7 @@ import { actsTable } from './acts.ts'
 import { addressTable } from './address.ts'
 import { applicationsTable, growthTable } from './applications.ts'
 import { backupTable } from './backup.ts'
+import { freezeTable } from './freeze.ts'
 import type { Table } from './bench.ts'
 import { commandsTable } from './commands.ts'
 import { cutTable } from './cut.ts'
@@ -94,6 +95,10 @@ const TABLES: Readonly<Record<string, { readonly what: string; readonly table: T
   backup: {
     what: 'backup and restore, compared with plain database dumps and restic',
     table: backupTable,
+  },
+  freeze: {
+    what: 'the freeze, backup and restore of volumes with 1 to 100,000 files, compared with restic',
+    table: freezeTable,
   },
   idle: { what: 'memory and CPU of an idle agent in clusters of 3, 50, 200', table: idleTable },
   'large-pool': {

@@ -42,6 +42,8 @@ const STORIES = {
   cut,
   move,
   upgrade,
+  passwords,
+  imports,
   faults,
   migration,
   partial,
@@ -94,13 +96,26 @@ async function verified(): Promise<void> {
 async function destroyed(): Promise<void> {
   const { host } = await shop.volume()
   await host.sh(
-    `${MARIADB} -e "CREATE USER IF NOT EXISTS reports IDENTIFIED BY 'read'; GRANT SELECT ON orders TO reports"`,
+    `${MARIADB} -e "CREATE USER IF NOT EXISTS reports IDENTIFIED BY 'read'; CREATE ROLE reader; GRANT SELECT ON orders TO reader; GRANT reader TO reports; SET DEFAULT ROLE reader FOR reports; CREATE TABLE gone (a int); GRANT SELECT ON gone TO reports; DROP TABLE gone"`,
   )
+  const zoo = new Application('zoo')
+  await zoo.create()
+  await zoo.type('deploy')
+  await zoo.check()
+  await zoo.type('backup --verify')
   await host.sh(
     `${PSQL} -c "CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN count(*) FROM orders; END'; CREATE MATERIALIZED VIEW totals AS SELECT total()"`,
   )
-  await forAll(backUp)
+  await forAll(each => each.check())
+  await zoo.check()
+  const beganMs = Date.now()
+  const failures = () => [...ALL, zoo].flatMap(({ failedWrites }) => failedWrites)
+  const failedBefore = failures().length
+  await Promise.all([...ALL, zoo].map(each => each.type('backup')))
+  assert.equal(failures().length, failedBefore, 'a backup has made a write FAIL')
+  await host.sh('cd /var/lib/muster/apps; ls wiki/frozen zoo/frozen')
   await lose(host, () => host.destroy())
+  await restoreEveryStore(zoo, beganMs)
   assert.match(await wiki.type(await alertedCommand(wiki), 2), /MUST BE OFF[^]*Nothing was changed/)
   // The operator has nothing but muster.yaml, and building the shop would require the lost database.
   for (const { name } of ALL)
@@ -108,7 +123,9 @@ async function destroyed(): Promise<void> {
       `cd ${folderOf('')}; mv ${name} ${name}.all; mkdir ${name}; cp ${name}.all/muster.yaml ${name}`,
     )
   delete process.env['SHOP_PASSWORD']
-  await forAll(async each => each.check(await each.type(`${await alertedCommand(each)} --yes`)))
+  await forAll(async each =>
+    each.type(`${await alertedCommand(each)} --yes`).then(() => each.check(beganMs)),
+  )
   process.env['SHOP_PASSWORD'] = 'secret'
   for (const { name } of ALL) await sh(`cd ${folderOf('')}; rm -r ${name}; mv ${name}.all ${name}`)
   await keepOn(otherThan(host))
@@ -116,6 +133,24 @@ async function destroyed(): Promise<void> {
   await otherThan(host).sh(`${PSQL} -c 'TABLE totals; DROP MATERIALIZED VIEW totals'`)
   await setUpHosts([host])
   for (const each of ALL) await each.type('deploy')
+}
+
+/** Redis, MongoDB, a database that Muster doesn't know, and a file outside the volumes (S73, S76, S77). */
+async function restoreEveryStore(zoo: Application, beganMs: number): Promise<void> {
+  const restored = await zoo.type(`${await alertedCommand(zoo)} --yes`)
+  const [offer = '', directory] = /volumes export written:ALL (\S+) .*/.exec(restored) ?? []
+  const confirmed = zoo.numbers('loose', beganMs)
+  await zoo.check(beganMs, zoo.stores.slice(0, -1))
+  await zoo.type(offer)
+  const rows = readFileSync(`${folderOf('zoo')}/${directory}/processes/code/orders.txt`, 'utf8')
+  assert.deepEqual(
+    confirmed.filter(number => !rows.includes(`<${number}>`)),
+    [],
+    'loose rows are LOST',
+  )
+  say(`the file outside the volumes has all ${confirmed.length} confirmed rows`)
+  zoo.isStopped = true
+  await zoo.type(`deploy --remove --skip ${otherThan(Application.entrance).ip} ${ACCEPT}`)
 }
 
 async function returns(): Promise<void> {
@@ -185,7 +220,85 @@ async function upgrade(): Promise<void> {
   await shop.edit({ image: 'postgres:17' })
   await shop.type(`deploy ${ACCEPT}`)
   await shop.check()
-  assert.match(await (await shop.volume()).host.sh(`${PSQL} -c 'SHOW server_version'`), /^17\./)
+  const { host } = await shop.volume()
+  const show = (name: string) => host.sh(`${PSQL} -c 'SHOW ${name}'`)
+  assert.match(await show('server_version'), /^17\./)
+
+  say('18 has another mount point (C1), and gets the settings of 17 (S82)')
+  const rule = 'host all nobody all reject'
+  await host.sh(
+    `${PSQL} -c "ALTER SYSTEM SET work_mem = '7MB'" -c '\\! echo ${rule} >>$PGDATA/pg_hba.conf'`,
+  )
+  await shop.edit({ image: 'postgres:18' })
+  const [, mount] = /^ +volumes: \[(.*)\]/m.exec(await shop.type('deploy', 2)) ?? []
+  await shop.edit({ volumes: [mount] })
+  await shop.check()
+  const upgradedMs = Date.now()
+  const [undo = ''] =
+    /(?<=previous contents: muster ).*/.exec(await shop.type(`deploy ${ACCEPT}`)) ?? []
+  await shop.check()
+  assert.match(`${await show('server_version')} ${await show('work_mem')}`, /^18\..* 7MB$/)
+  assert.equal(await host.sh(`${PSQL} -c '\\! tail -n 1 $PGDATA/pg_hba.conf'`), rule)
+  await shop.type('backup --verify')
+
+  await shop.type(`${undo} --yes`)
+  await shop.check(upgradedMs)
+  assert.match(await show('server_version'), /^17\./)
+  await shop.edit({ image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data'] })
+  await shop.type('deploy')
+}
+
+/** The files that a restore replaced have other passwords than the release (V40). */
+async function passwords(): Promise<void> {
+  for (const [each, change] of [
+    [shop, `${PSQL} -c "ALTER ROLE postgres PASSWORD 'earlier'"`],
+    [
+      blog,
+      `${MARIADB} -e "ALTER USER shop IDENTIFIED BY 'earlier'; ALTER USER root@localhost IDENTIFIED BY 'earlier'"`,
+    ],
+  ] as const) {
+    await each.check()
+    const beganMs = Date.now()
+    await each.type('backup')
+    await (await each.volume()).host.sh(change)
+    const [undo = ''] = /(?<=previous contents: muster ).*/.exec(await each.type('restore --yes')) ?? []
+    await each.type(`${undo} --yes`)
+    await each.check(beganMs)
+    await each.type('backup')
+  }
+}
+
+/** Imports dumps as people make them, with owners that don't exist here (V38). */
+async function imports(): Promise<void> {
+  const { host } = await shop.volume()
+  const exec = 'docker exec -u postgres $(docker ps -qf name=shop_db)'
+  for (const [name, format] of [
+    ['shop.backup', 'custom'],
+    ['shop.sql', 'plain'],
+  ]) {
+    await host.sh(
+      `${PSQL} -c 'CREATE ROLE "Old Owner"; CREATE ROLE reporting; ALTER TABLE orders OWNER TO "Old Owner"; GRANT SELECT ON orders TO reporting'`,
+    )
+    await shop.check()
+    const beganMs = Date.now()
+    await host.sh(`${exec} pg_dump --format=${format} >/root/${name}`)
+    await sh(`cp ${host.root}/root/${name} ${folderOf('')}`)
+    await shop.type(`volumes import data ../${name} --yes`)
+    await shop.check(beganMs)
+  }
+
+  const { host: blogHost } = await blog.volume()
+  await blogHost.sh(
+    `${MARIADB} -e 'CREATE DEFINER=old@localhost VIEW totals AS SELECT COUNT(*) FROM orders'`,
+  )
+  const beganMs = Date.now()
+  await blogHost.sh(
+    'docker exec $(docker ps -qf name=blog_db) mariadb-dump -proot --single-transaction shop >/root/blog.sql',
+  )
+  await sh(`cp ${blogHost.root}/root/blog.sql ${folderOf('')}`)
+  await blog.type('volumes import data ../blog.sql --yes')
+  await blog.check(beganMs)
+  await blogHost.sh(`${MARIADB} -ushop -psecret -e 'SELECT * FROM totals'`)
 }
 
 async function faults(): Promise<void> {

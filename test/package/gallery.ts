@@ -58,15 +58,20 @@ const LOCK = 'npm install --package-lock-only --ignore-scripts'
 const NPX = 'npx --yes -p'
 const TOOLS = join(FILES, 'tools/bin')
 const PYTHON = `--quiet --python ${TOOLS}/python3`
+const POSTGRES = readFileSync('test/package/deploy/postgres.options', 'utf8').trim()
 /**
  * No image registry is reachable, so the images are built from Debian packages. Each entry has the
  * package, the options for `docker import`, and the machine that gets the image.
  */
 const IMAGES = {
   'node:18': ['nodejs', '', 'bastion'],
-  'postgres:17': [
+  'postgres:17': ['postgresql', POSTGRES, 'lb-1'],
+  'postgres:18': [
     'postgresql',
-    readFileSync('test/package/deploy/postgres.options', 'utf8').trim(),
+    POSTGRES.replace('data PG_MAJOR=15', '18/docker PG_MAJOR=18').replace(
+      'postgresql/data',
+      'postgresql',
+    ),
     'lb-1',
   ],
 } as const
@@ -148,7 +153,7 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
     generate: `${TOOLS}/uv tool run ${PYTHON} --from 'django==6.*' django-admin startproject mysite .`,
     finish: `echo "INSTALLED_APPS += ['notes']" >>mysite/settings.py`,
     needsMise: true,
-    images: ['postgres:17'],
+    images: ['postgres:18'],
     hasNotes: true,
     async check({ ask }) {
       assert.match((await ask('/static/admin/css/base.css')).headers['content-type'] ?? '', /text\/css/)
@@ -176,8 +181,8 @@ const EXAMPLES: Readonly<Record<string, Example>> = {
       assert.equal((await ask('/.htaccess')).status, 403)
     },
   },
-  go: { questions: 1, needsMise: true, images: ['postgres:17'], hasNotes: true },
-  spring: { needsMise: true, images: ['postgres:17'], hasNotes: true },
+  go: { questions: 1, needsMise: true, images: ['postgres:18'], hasNotes: true },
+  spring: { needsMise: true, images: ['postgres:18'], hasNotes: true },
   dockerfile: { images: ['node:18'] },
   compose: {
     options: '--from compose',

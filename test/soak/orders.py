@@ -1,5 +1,5 @@
 """The soak's application with data. `POST /STORE/7` writes row 7, and then answers 200. `GET /STORE` lists the rows."""
-import functools, http.server, json, os, re, sqlite3, threading
+import base64, functools, http.server, json, os, re, socket, sqlite3, threading, urllib.request
 
 import psycopg2
 
@@ -23,22 +23,58 @@ def cursor_of(store):
     return cursor
 
 
-def open_file():
-    return open(os.environ['FOLDER'] + '/orders.txt', 'a+')
+def address_of(store):
+    return os.environ[f'{store.upper()}_SERVICE_HOST'], int(os.environ[f'{store.upper()}_SERVICE_PORT'])
+
+
+def ask_redis(store, command):
+    with socket.create_connection(address_of(store), 5) as connection:
+        connection.sendall(f"{'AUTH secret' if store == 'redis' else 'PING'}\r\n{command}\r\nQUIT\r\n".encode())
+        answer = connection.makefile().read()
+    assert answer.endswith('+OK\n') and '-' not in answer, answer
+    return answer
+
+
+def ask_etcd(path, **keys):
+    body = json.dumps({name: base64.b64encode(key.encode()).decode() for name, key in keys.items()}).encode()
+    return json.load(urllib.request.urlopen('http://%s:%d/v3/kv/%s' % (*address_of('etcd'), path), body, 5))
+
+
+@functools.cache
+def collection():
+    import pymongo
+    return pymongo.MongoClient(*address_of('mongo'), serverSelectionTimeoutMS=3000).shop.orders
+
+
+def open_file(store):
+    """The store `loose` is a file next to the code, outside every volume."""
+    return open('orders.txt' if store == 'loose' else os.environ['FOLDER'] + '/orders.txt', 'a+')
 
 
 def write(store, number):
-    if store != 'files':
+    if store in ('redis', 'aof'):
+        ask_redis(store, f'RPUSH orders <{number}>')
+    elif store == 'etcd':
+        ask_etcd('put', key=number)
+    elif store == 'mongo':
+        collection().insert_one({'_id': int(number)})
+    elif store in ('files', 'loose'):
+        with open_file(store) as file:
+            print(f'<{number}>', file=file, flush=True)  # a full disk can cut a line, which must not look like another row
+            os.fsync(file)
+    else:
         cursor_of(store).execute(f'INSERT INTO orders VALUES ({int(number)})')
-        return
-    with open_file() as file:
-        print(f'<{number}>', file=file, flush=True)  # a full disk can cut a line, which must not look like another row
-        os.fsync(file)
 
 
 def read(store):
-    if store == 'files':
-        with open_file() as file:
+    if store in ('redis', 'aof'):
+        return [int(number) for number in re.findall(r'<(\d+)>', ask_redis(store, 'LRANGE orders 0 999999'))]
+    if store == 'etcd':
+        return [int(base64.b64decode(row['key'])) for row in ask_etcd('range', key='0', range_end=':').get('kvs', [])]
+    if store == 'mongo':
+        return [row['_id'] for row in collection().find()]
+    if store in ('files', 'loose'):
+        with open_file(store) as file:
             file.seek(0)
             return [int(number) for number in re.findall(r'<(\d+)>', file.read())]
     if store in ('postgres', 'mysql', 'sqlite'):

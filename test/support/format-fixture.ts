@@ -11,8 +11,7 @@ const FIXTURES = `${import.meta.dirname}/../fixtures/formats`
 export const FIXTURE_FORMATS = readdirSync(FIXTURES).map(Number)
 
 /** Unpacks a host into a temporary directory. The host has no Docker, as after a failed boot. */
-export function unpackHost(format: number) {
-  const root = folderWith({})
+export function unpackHost(format: number, root = folderWith({})) {
   execFileSync('tar', ['-xzf', `${FIXTURES}/${format}/host.tar.gz`, '--numeric-owner', '-C', root])
   const manifest: Manifest = JSON.parse(readFileSync(`${FIXTURES}/${format}/manifest.json`, 'utf8'))
   const stateDir = `${root}/var/lib/muster`

@@ -55,7 +55,10 @@ export async function runVolumeAction(
   using terminal = new Terminal(application, {})
   using data = await StoredData.connect(owner, destinations, terminal, createInterruptSignal())
   if (action === 'export') {
-    const exported = await data.export(volume, directory, { snapshot: snapshotId, host })
+    const declaredOn = listVolumeUses(application.services).flatMap(use =>
+      use.name === volume ? toHostLabel(use.host) : [],
+    )
+    const exported = await data.export(volume, directory, { snapshot: snapshotId, host, declaredOn })
     terminal.say(`exported ${exported}`)
     return printMessageOrJson(options, directory, { exported: volume, directory })
   }
@@ -72,7 +75,7 @@ export async function runVolumeAction(
   }
   if (host === undefined && volume === REPOSITORY_NAME)
     throw new UsageError('each host has its own backups. Choose one with --host')
-  const holder = host ?? (await data.findVolumeHost(volume, false))
+  const holder = host ?? (await data.findVolumeHost(volume))
   await confirmAndDelete(`${volume} of ${owner} on ${holder}`, volume, options, request =>
     data.deleteVolume(holder, request),
   )

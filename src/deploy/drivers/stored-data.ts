@@ -63,16 +63,17 @@ export class StoredData implements Disposable {
   /**
    * Exports a snapshot to a new directory, or the volume's current contents if no snapshot is given.
    * @param options.snapshot A prefix of the snapshot's ID.
+   * @param options.declaredOn The hosts on which `muster.yaml` puts the volume.
    * @returns A description of what was exported, for use in a message.
    */
   async export(
     volume: string,
     directory: string,
-    options: { snapshot: string | undefined; host: string | undefined },
+    options: { snapshot: string | undefined; host: string | undefined; declaredOn: readonly string[] },
   ): Promise<string> {
     const { snapshot: snapshotId } = options
     if (snapshotId === undefined && !isWrittenFilesVolume(volume)) {
-      const host = options.host ?? (await this.findVolumeHost(volume, true))
+      const host = options.host ?? (await this.findVolumeHost(volume, options.declaredOn))
       await this.#download(host, { volume, asDump: true, isStopped: false }, undefined, directory)
       return `the volume ${volume} on ${host}`
     }
@@ -125,11 +126,11 @@ export class StoredData implements Disposable {
 
   /**
    * Returns the host that has a volume.
-   * @param prefersNewest True to choose the host with the newest generation if several hosts have the
-   *   volume.
+   * @param declaredOn If several hosts have the volume, the one with the newest generation is chosen, but only
+   *   if it is among these. Any host can claim a high generation.
    * @throws UsageError unless exactly one host matches and that host is reachable.
    */
-  async findVolumeHost(volume: string, prefersNewest: boolean): Promise<string> {
+  async findVolumeHost(volume: string, declaredOn: readonly string[] = []): Promise<string> {
     const lists = await Promise.allSettled(
       this.#hosts.map(host => callHost(this.#work, host, 'volumes', {})),
     )
@@ -137,13 +138,9 @@ export class StoredData implements Disposable {
       .flatMap(list => (list.status === 'fulfilled' ? list.value.volumes : []))
       .filter(({ name }) => name === volume)
     const newest = Math.max(...all.map(({ generation = 0 }) => generation))
-    const hosts = [
-      ...new Set(
-        all.flatMap(({ host, generation = 0 }) =>
-          generation === newest || !prefersNewest ? host : [],
-        ),
-      ),
-    ]
+    const latest = all.filter(({ generation = 0 }) => generation === newest)
+    const isConfirmed = latest.every(({ host }) => declaredOn.includes(host))
+    const hosts = [...new Set((isConfirmed ? latest : all).map(({ host }) => host))]
     const [host = ''] = hosts
     if (hosts.length === 1 && this.#hosts.includes(host)) return host
     const problem =

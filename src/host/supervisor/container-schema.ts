@@ -106,7 +106,7 @@ export const containerKeys = {
     .optional()
     .describe('Volumes and bind mounts, such as `data:/var/lib/app` or `./conf:/etc/app:ro`.'),
   engine: Engine.optional().describe(
-    "How a database's volumes are backed up. `postgres` and `mysql` make a dump, `paused` copies the files while the container is paused, and `files` copies them without pausing. By default, Muster detects the method from the image, command and paths (see [Backups and restores](../guides/backups.md#what-is-copied)).",
+    "How a database's volumes are backed up. `postgres` and `mysql` make a dump. `paused` is for any other database server, and `files` for a service that isn't one. Both copy the files. By default, Muster detects the method from the image, command and paths (see [Backups and restores](../guides/backups.md#what-is-copied)).",
   ),
   networks: z
     .array(

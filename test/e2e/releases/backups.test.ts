@@ -150,10 +150,24 @@ test('the data of a lost host is restored on the other host, and a deploy moves 
     () => rowsOn(2),
     count => count > 0,
   )
+  await muster(0, 'run', 'writer', '--', 'sh', '-c', 'echo loose >notes.txt')
   await muster(0, 'backup')
   write(2, 'late')
   await fleet.machines.cutPower(2)
-  await restore(0, '--from', fleet.tier.ip(2), '--yes')
+  const [offer = '', directory] =
+    /volumes export written:ALL (\S+) .*/.exec(await restore(0, '--from', fleet.tier.ip(2), '--yes')) ??
+    []
+  await muster(0, ...offer.split(' '))
+  expect(readFileSync(`${fleet.folderOf('wiki')}/${directory}/processes/code/notes.txt`, 'utf8')).toBe(
+    'loose\n',
+  ) // S73
+  const putBack = fleet.commandOf('wiki', ['run', 'writer', '--', 'tar', '-xk'])
+  execFileSync('sh', ['-c', `tar -C ${directory}/processes/code -c . | "$@"`, 'sh', ...putBack], {
+    cwd: fleet.folderOf('wiki'),
+  })
+  expect(await muster(0, 'run', 'writer', '--', 'sh', '-c', 'cat notes.txt && rm notes.txt')).toContain(
+    'loose',
+  )
   expect([pageOn(1), on(1, 'readlink data/uploads/link')]).toEqual(['saved', '/etc'])
   expect(rowsOn(1)).toBeGreaterThan(rows)
 

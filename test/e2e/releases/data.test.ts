@@ -151,7 +151,7 @@ test('files that a process wrote stop a deploy, are moved into a volume, and sur
   expect(await deploy({ web: named }, 2)).toContain('To keep the data where it is')
   await deploy({ web: { ...named, ...onSecond() } })
   ask('+stray.txt')
-  expect(await muster(1, 'backup')).toContain('INCOMPLETE')
+  expect(await muster(0, 'backup')).toMatch(/ written:ALL /)
   expect(await muster(1, 'doctor')).toMatch(
     /wiki on host-2 wrote files such as "stray.txt" outside its volumes.*muster deploy/, // V19
   )
@@ -555,16 +555,139 @@ test("consent to use the files in a lost volume's place does not start the datab
   expect(readRows()).toContain('written')
 })
 
-test("correcting a volume's path keeps the data that its server held only in memory, and a backup pauses that server", async () => {
+test("correcting a volume's path keeps the data that its server held only in memory", async () => {
   const { deploy, muster } = application('queue')
   const db = { image: 'redis:1', port: 80, volumes: ['jobs:/var/lib/redis'], ...onSecond() }
   await deploy({ db })
   await deploy({ db: { ...db, volumes: ['jobs:/data'] } }, 0, ACCEPT)
   expect(rowsOf('queue_jobs')).toBe('saved')
+  // This image has no client with which the backup could ask the server to save.
+  expect(await muster(1, 'backup')).toMatch(/ jobs [^]*did not save its latest writes/)
+})
 
+test('a backup freezes a container that writes, in its volume and outside it (S73, S77)', async () => {
+  const { deploy, muster } = application('ledger')
+  const count =
+    'n=0; while :; do n=$((n + 1)); for f in /kept/a /kept/z /www/a.txt /www/z.txt /data/a /data/z; do echo $n 1<>$f; done; usleep 2000; done'
+  await deploy({
+    db: { image: 'notes:1', command: ['sh', '-c', count], volumes: ['kept:/kept'], ...onSecond() },
+  })
+  const list = await muster(0, 'backup')
+  for (const [volume, files] of [
+    ['kept', 'a z'],
+    ['written:ALL', 'db/root/www/?.txt db/volumes/data/?'],
+  ] as const) {
+    const [id = ''] = new RegExp(`^\\w+(?= +${volume} .*${fleet.tier.ip(1)})`, 'm').exec(list) ?? []
+    const directory = `${folderWith({})}/export`
+    await muster(
+      0,
+      'volumes',
+      'export',
+      volume,
+      directory,
+      '--snapshot',
+      id,
+      '--host',
+      fleet.tier.ip(1),
+    )
+    const numbers = sh(`cd ${directory}; cat ${files}`).trim().split('\n').map(Number)
+    expect(numbers).toHaveLength(volume === 'kept' ? 2 : 4)
+    expect(Math.max(...numbers) - Math.min(...numbers)).toBeLessThanOrEqual(1)
+  }
+  await muster(0, 'deploy', '--remove', ACCEPT)
+})
+
+test('a changed command or environment is preceded by a backup, and the last two are kept (V39)', async () => {
+  const { deploy, muster } = application('cache')
+  const start = (command: string, env = {}) => ({
+    db: {
+      image: 'notes:1',
+      command: ['sh', '-c', `${command}; exec httpd -f`],
+      env,
+      port: 80,
+      ready: { tcp: true },
+      volumes: ['kept:/kept'],
+      ...onSecond(),
+    },
+  })
+  await deploy(start('echo precious >/kept/rows'))
+  const [advice = ''] =
+    /(?<=To return to that data later: muster ).*/.exec(
+      await deploy(start('echo wiped >/kept/rows')),
+    ) ?? []
+  await deploy(start(':'))
+  await muster(0, ...advice.split(' '), '--yes')
+  expect(rowsOf('cache_kept')).toBe('precious')
+
+  await deploy(start(':', { MODE: 'new' }))
+  expect(sh(`ls ${fleet.tier.directory}/host-2/s/apps/cache/backups/before-change | wc -l`)).toBe('2\n')
+})
+
+test.for([
+  ['never became ready gets its files replaced by the old ones', 'exit 1', 'old'],
+  [
+    'became ready keeps its files, because it may have confirmed writes',
+    'httpd -h /www/files; sleep 2; exit 1',
+    'converted',
+  ],
+] as const)('a failed image that %s (S81)', async ([, end, rows]) => {
+  const name = `forge-${rows}`
+  const { deploy, domains } = application(name)
+  const script = `[ -e /kept/rows ] || echo old >/kept/rows; [ -z "$NEW" ] || { echo converted >/kept/rows; ${end}; }; exec httpd -f -h /www/files`
+  const web = {
+    command: ['sh', '-c', script],
+    port: 80,
+    ready: { tcp: true },
+    volumes: ['kept:/kept'],
+    domains,
+    ...onSecond(),
+  }
+  await deploy({ web: { ...web, image: 'notes:1' } })
+  await deploy({ web: { ...web, image: 'notes:2', env: { NEW: 'yes' } } }, 1, '--canary-time', '10s')
+  expect(rowsOf(`${name}_kept`)).toBe(rows)
+  expect(await containerOf(`${name}_web`)).not.toBe('')
+})
+
+test('a rollback offers the snapshots of a volume that was deleted while it was unused (V42)', async () => {
+  const { deploy, muster } = application('store')
+  const jobs = { command: 'sleep 600', restart: { stable: '1s' } }
+  const kv = {
+    image: 'notes:1',
+    command: ['sh', '-c', 'echo row >>/kept/rows; exec httpd -f'],
+    port: 80,
+    ready: { tcp: true },
+    volumes: ['kv:/kept'],
+    ...onSecond(),
+  }
+  await deploy({ jobs, kv })
   await muster(0, 'backup')
-  const events = await engines.docker(2, 'events', '--since=5m', '--until=0s', '--format={{.Status}}')
-  expect(events).toMatch(/^pause\n[^]*^unpause$/m)
+  await deploy({ jobs }, 0, ACCEPT)
+  await engines.docker(2, 'volume', 'rm', 'store_kv')
+  const [, token = ''] = / kv .* pinned +add --accept (\w+)/.exec(await muster(2, 'rollback')) ?? []
+  await muster(0, 'rollback', '--canary-time', '0', '--accept', token)
+  expect(rowsOf('store_kv')).toBe('row, row')
+})
+
+test('files that the build or every start writes are not data, but a generated key and a database are (P37, P39)', async () => {
+  const { deploy, muster, ask, domains } = application('compiled')
+  const start = `rm -r public; mkdir public dist; echo style >public/a.1a2b3c4d.css; sleep 1; echo code >dist/main.js
+    [ -z "$KEY" ] || { head -c 9 /dev/urandom >key; echo same >notes.db; }; exec node server.js`
+  cpSync(folderWith({ 'server.js': NODE, 'start.sh': start }), fleet.folderOf('compiled'), {
+    recursive: true,
+  })
+  const build = 'mkdir public; echo style >public/a.1a2b3c4d.css; touch -d yesterday public/*'
+  const web = { build, command: 'sh start.sh', assets: 'public', domains }
+  fleet.commit('compiled', 'v1')
+  expect(await deploy({ web })).not.toContain('has written')
+  fleet.commit('compiled', 'v2')
+  expect(await deploy({ web: { ...web, env: { KEY: 'yes' } } })).toMatch(
+    /has written notes.db and key outside/,
+  )
+
+  ask('+dist/main.js')
+  fleet.commit('compiled', 'v3')
+  expect(await deploy({ web }, 2)).toContain('main.js')
+  await muster(0, 'backup')
 })
 
 test("a build can reach the release's new databases, and a failed build leaves nothing that blocks the next deploy", async () => {

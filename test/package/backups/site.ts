@@ -1,5 +1,5 @@
 /**
- * A site with two booted hosts and three applications. For each of the applications' data stores, a
+ * A site with two booted hosts and several applications. For each of the applications' data stores, a
  * client continuously writes numbered rows.
  */
 import assert from 'node:assert/strict'
@@ -16,6 +16,7 @@ import { eventually, until } from '../../harness/wait.ts'
 import { runAccepting } from '../../support/accepting.ts'
 
 export const CONDA = process.env['CONDA_PARTS'] ?? ''
+const DATABASES = process.env['CONDA_DATABASES'] ?? ''
 const OPTIONS = { disk: '5g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
 export const HOSTS = [new Host('one', 11, OPTIONS), new Host('two', 12, OPTIONS)] as const
 
@@ -25,6 +26,7 @@ const MARIADB = {
   MARIADB_DATABASE: 'shop',
   MARIADB_ROOT_PASSWORD: 'root',
 }
+const REDIS = 'redis-server --dir /data --protected-mode no'
 const APPLICATIONS = {
   shop: {
     stores: ['postgres'],
@@ -53,6 +55,32 @@ const APPLICATIONS = {
     web: { data: ['db', 'uploads'], env: { FOLDER: 'uploads' } },
     db: undefined,
   },
+  zoo: {
+    stores: ['redis', 'aof', 'mongo', 'etcd', 'loose'],
+    web: { data: true },
+    db: undefined,
+    others: {
+      redis: {
+        image: 'redis:7',
+        command: `${REDIS} --requirepass secret`,
+        port: 6379,
+        volumes: ['redis:/data'],
+      },
+      aof: {
+        image: 'redis:7',
+        command: `${REDIS} --appendonly yes`,
+        port: 6379,
+        volumes: ['aof:/data'],
+      },
+      mongo: { image: 'mongo:8', port: 27017, volumes: ['mongo:/data/db'] },
+      etcd: {
+        image: 'example/registry:1',
+        port: 2379,
+        ready: { tcp: true },
+        volumes: ['etcd:/var/lib/registry'],
+      },
+    },
+  },
 }
 
 /** Returns a build command that queries the database, as a build that prerenders pages does. */
@@ -65,28 +93,35 @@ export const otherThan = (host: Host) => (host === HOSTS[0] ? HOSTS[1] : HOSTS[0
 
 /**
  * Installs Python and Docker, and creates the images locally because no registry is reachable. All the
- * images share one layer. The image `postgres:17` only works if `CONDA_PARTS` is set.
+ * images share one layer. `postgres:17` needs `CONDA_PARTS`. The later images need `CONDA_DATABASES`.
  */
 export async function setUpHosts(hosts: readonly Host[]): Promise<void> {
   const tar = `${FILES}/image.tar`
   const image =
     existsSync(tar) ||
-    sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server python3-psycopg2 >${tar}
-      [ -z '${CONDA}' ] || tar -rf ${tar} -C / --exclude weed --exclude include --exclude '*.a' .${CONDA}`)
+    sh(`sh test/package/deploy/make-image.sh postgresql mariadb-server python3-psycopg2 ${DATABASES && 'redis-server etcd-server'} >${tar}
+      [ -z '${CONDA}' ] || tar -rf ${tar} -C / --exclude weed --exclude mongos --exclude include --exclude '*.a' .${CONDA} ${DATABASES && `.${DATABASES}`}`)
   const setUp = async (host: Host) => {
     await forgetHostKey(host.ip).catch(() => undefined)
     await host.setUp()
     await Promise.all([
       image,
       host.sh(
-        'apt-get install -qq -y --no-install-recommends docker.io python3-psycopg2 python3-pymysql',
+        `apt-get install -qq -y --no-install-recommends docker.io python3-psycopg2 python3-pymysql ${DATABASES && 'python3-pymongo'}`,
       ),
     ])
-    await host.sh(`docker import ${readFileSync('test/package/deploy/postgres.options', 'utf8').trim()} /mnt/image.tar postgres:15
-      docker create --name model postgres:15
-      docker commit -c 'ENV PG_MAJOR=17 PATH=${CONDA}/bin:/usr/bin' model postgres:17
-      docker commit -c 'ENTRYPOINT ["false"]' model postgres:16
+    const options = readFileSync('test/package/deploy/postgres.options', 'utf8').trim()
+    const [volume = ''] = /-c 'VOLUME.*?'/.exec(options) ?? []
+    await host.sh(`docker import ${options.replace(volume, '')} /mnt/image.tar model
+      docker create --name model model
+      docker commit ${volume} model postgres:15
+      docker commit ${volume} -c 'ENTRYPOINT ["false"]' model postgres:16
+      docker commit ${volume} -c 'ENV PG_MAJOR=17 PATH=${CONDA}/bin:/usr/bin' model postgres:17
+      docker commit -c 'VOLUME /var/lib/postgresql' -c 'ENV PG_MAJOR=18 PGDATA=/var/lib/postgresql/18/docker PATH=${DATABASES}/bin:/usr/bin' model postgres:18
       docker commit -c 'ENTRYPOINT ["sh", "/mariadb.sh"]' -c 'CMD ["mariadbd"]' model mariadb:10
+      docker commit -c 'CMD ["redis-server"]' model redis:7
+      docker commit -c 'CMD ["${DATABASES}/bin/mongod", "--bind_ip_all", "--wiredTigerCacheSizeGB=0.25"]' model mongo:8
+      docker commit -c 'CMD ["etcd", "--data-dir=/var/lib/registry", "--listen-client-urls=http://0.0.0.0:2379", "--advertise-client-urls=http://127.0.0.1:2379"]' model example/registry:1
       docker rm -v model`)
   }
   await Promise.all(hosts.map(setUp))
@@ -111,6 +146,8 @@ export class Application {
   readonly name: keyof typeof APPLICATIONS
   /** Describes each write that wasn't confirmed. */
   readonly failedWrites: string[] = []
+  /** Set it to stop the clients. */
+  isStopped = false
   #confirmed: { store: string; number: number; atMs: number }[] = []
 
   constructor(name: keyof typeof APPLICATIONS) {
@@ -120,10 +157,11 @@ export class Application {
 
   async create(): Promise<void> {
     const { name } = this
-    const { web, db } = APPLICATIONS[name]
+    const { web, db, others } = { others: {}, ...APPLICATIONS[name] }
     const services = {
       web: { command: 'python3 orders.py', domains: `http://${name}.example.org`, ...web },
       db,
+      ...others,
     }
     await sh(`git init -q ${folderOf(name)}; cp test/soak/orders.py ${folderOf(name)}`)
     writeFileSync(this.#file, JSON.stringify({ name, hosts: HOSTS.map(({ ip }) => ip), services }))
@@ -194,22 +232,27 @@ export class Application {
     return eventually(() => this.#ask('GET', store).then(JSON.parse), Array.isArray)
   }
 
-  numbers(store: string): number[] {
-    return this.#confirmed.flatMap(row => (row.store === store ? row.number : []))
+  numbers(store: string, beforeMs = Infinity): number[] {
+    return this.#confirmed.flatMap(row =>
+      row.store === store && row.atMs < beforeMs ? row.number : [],
+    )
   }
 
   /**
    * Waits until each store confirms one more row, and then checks that no confirmed row is missing.
    * @param restored the output of a restore. Rows written between the snapshot time that it names and
-   * this call may be missing
+   * this call may be missing. Or the time at which the restored backup began
    */
-  async check(restored?: string): Promise<void> {
-    const namedMs = restored ? Date.parse(/as it was at (.*? UTC)/.exec(restored)?.[1] ?? '') : Infinity
+  async check(restored?: string | number, stores: readonly string[] = this.stores): Promise<void> {
+    const namedMs =
+      typeof restored === 'string'
+        ? Date.parse(/as it was at (.*? UTC)/.exec(restored)?.[1] ?? '')
+        : (restored ?? Infinity)
     const before = this.#confirmed.length
     this.#confirmed = this.#confirmed.filter(({ atMs }) => atMs < namedMs)
     const excused = before - this.#confirmed.length
     assert(!restored || this.#confirmed.length > 0, 'NO row is older than the snapshot')
-    for (const store of APPLICATIONS[this.name].stores) {
+    for (const store of stores) {
       const count = this.numbers(store).length
       await until(() => this.numbers(store).length > count, `${store} takes NO rows`)
       const confirmed = this.numbers(store)
@@ -230,7 +273,7 @@ export class Application {
   }
 
   async #write(store: string): Promise<void> {
-    for (let number = Date.now() % 1e9; ; number++) {
+    for (let number = Date.now() % 1e9; !this.isStopped; number++) {
       await this.#ask('POST', `${store}/${number}`).then(
         () => this.#confirmed.push({ store, number, atMs: Date.now() }),
         failure => this.failedWrites.push(`row ${number} of ${store}: ${String(failure)}`),

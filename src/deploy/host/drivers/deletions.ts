@@ -48,11 +48,12 @@ export async function deleteVolume(
   if (isBindMount(name))
     throw new UsageError(`${name} is a bind mount, which Muster never deletes. Delete it manually`)
   const repository = new Repository(stateDir, application)
-  if (name === REPOSITORY_NAME && existsSync(repository.paths.repository)) {
-    if (isDryRun) return sized(await measureDiskUsage(repository.paths.repository, 'bytes'))
+  const repositories = [repository.paths.repository, repository.paths.inboxes, repository.paths.linked]
+  if (name === REPOSITORY_NAME && repositories.some(path => existsSync(path))) {
+    if (isDryRun) return sized(await measureDiskUsage(repository.paths.directory, 'bytes'))
     using _lock = await repository.waitForLock(signal)
     signal.throwIfAborted()
-    await removeRecursively(repository.paths.repository)
+    await removeRecursively(...repositories)
     return {}
   }
   const all = await findStoredVolumes(storage, ip, AbortSignal.timeout(DOCKER_TIMEOUT_MS))

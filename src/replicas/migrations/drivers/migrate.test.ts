@@ -1,10 +1,12 @@
 /** Opens the state that each released format really wrote. `test/formats/generate.sh` regenerates it. */
 // @module-tag root
-import { spawnSync } from 'node:child_process'
+import { execFileSync, spawnSync } from 'node:child_process'
 import fs, { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { syncBuiltinESMExports } from 'node:module'
 import { describe, expect, test } from 'vitest'
 import { STORED_FILES } from '../../../../schema/stored-formats.ts'
+import { PowerDisk } from '../../../../test/harness/power-disk.ts'
+import { folderWith } from '../../../../test/support/folder-with.ts'
 import { MUSTER } from '../../../../test/harness/programs.ts'
 import { FIXTURE_FORMATS, readRows, unpackHost } from '../../../../test/support/format-fixture.ts'
 import { readTree } from '../../../../test/support/volume-host.ts'
@@ -251,12 +253,17 @@ test.each(OLDER_FORMATS)('undoing the migration of format %i brings back every f
  * and all later ones fail.
  * @returns false if `work` made fewer changes
  */
-async function killAtStep(step: number, work: () => Promise<void>): Promise<boolean> {
+async function killAtStep(
+  step: number,
+  work: () => Promise<void>,
+  onKill = () => {},
+): Promise<boolean> {
   let count = 0
   const patch = (module: object, name: string) => {
     const original = Reflect.get(module, name)
     Reflect.set(module, name, (...args: unknown[]) => {
-      if (++count >= step) throw new Error('killed')
+      if (++count === step) onKill()
+      if (count >= step) throw new Error('killed')
       return original(...args)
     })
     return () => Reflect.set(module, name, original)
@@ -288,6 +295,27 @@ test('a migration that is killed at any step is completed by the next agent', {
     expect(readFiles(host.stateDir), `step ${step}`).toEqual(expected)
   }
   expect(step).toBeGreaterThan(25)
+})
+
+test('a migration loses nothing if the power fails at any step, or just afterwards (S72)', {
+  tags: 'slow',
+  timeout: 600_000,
+}, async () => {
+  const expected = readFiles((await upgradeHost(0)).stateDir)
+  for (let step = 1, isCut = true; isCut; step++) {
+    const directory = folderWith({})
+    using disk = new PowerDisk(`${directory}/root`, `${directory}/image`)
+    const host = unpackHost(0, `${directory}/root`)
+    execFileSync('sync', ['--file-system', host.root])
+    const upgrade = () => migrateState(host).then(() => commitMigration(host.stateDir))
+    isCut = await killAtStep(step, upgrade, () => disk.cutPower())
+    if (!isCut) disk.cutPower()
+    disk.boot()
+    if (isCut) await upgrade()
+    for (const name of listApplications(host.stateDir))
+      await host.open(name).volumes.identifyDirectories()
+    expect(readFiles(host.stateDir), `step ${step}`).toEqual(expected)
+  }
 })
 
 test('a migration can be undone after it was killed at any step, also if undoing it is killed', {
