@@ -161,13 +161,31 @@ test('the data of a lost host is restored on the other host, and a deploy moves 
   expect(readFileSync(`${fleet.folderOf('wiki')}/${directory}/processes/code/notes.txt`, 'utf8')).toBe(
     'loose\n',
   ) // S73
-  const putBack = fleet.commandOf('wiki', ['run', 'writer', '--', 'tar', '-xk'])
+  const putBack = fleet.commandOf('wiki', [
+    'run',
+    '--host',
+    fleet.tier.ip(1),
+    'writer',
+    '--',
+    'tar',
+    '-xk',
+  ])
   execFileSync('sh', ['-c', `tar -C ${directory}/processes/code -c . | "$@"`, 'sh', ...putBack], {
     cwd: fleet.folderOf('wiki'),
   })
-  expect(await muster(0, 'run', 'writer', '--', 'sh', '-c', 'cat notes.txt && rm notes.txt')).toContain(
-    'loose',
-  )
+  expect(
+    await muster(
+      0,
+      'run',
+      '--host',
+      fleet.tier.ip(1),
+      'writer',
+      '--',
+      'sh',
+      '-c',
+      'cat notes.txt && rm notes.txt',
+    ),
+  ).toContain('loose')
   expect([pageOn(1), on(1, 'readlink data/uploads/link')]).toEqual(['saved', '/etc'])
   expect(rowsOn(1)).toBeGreaterThan(rows)
 

@@ -594,7 +594,11 @@ test('a backup freezes a container that writes, in its volume and outside it (S7
     expect(numbers).toHaveLength(volume === 'kept' ? 2 : 4)
     expect(Math.max(...numbers) - Math.min(...numbers)).toBeLessThanOrEqual(1)
   }
-  await muster(0, 'deploy', '--remove', ACCEPT)
+  await deploy(
+    { db: { image: 'notes:1', command: ['sleep', '600'], volumes: ['kept:/kept'], ...onSecond() } },
+    0,
+    ACCEPT,
+  )
 })
 
 test('a changed command or environment is preceded by a backup, and the last two are kept (V39)', async () => {

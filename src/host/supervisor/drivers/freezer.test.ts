@@ -19,7 +19,7 @@ test('a freeze that takes too long ends by itself, and fails', async () => {
   const { targets, isFrozen } = await startIdleProcess()
   const waitForAbort = (signal: AbortSignal) =>
     signal.aborted ? Promise.resolve() : once(signal, 'abort')
-  await expect(withFrozen(targets, waitForAbort, 300)).rejects.toThrow('could not be copied in a pause')
+  await expect(withFrozen(targets, waitForAbort, 300)).rejects.toThrow(/took more than 0.3 seconds$/)
   expect(isFrozen()).toBe(false)
 })
 

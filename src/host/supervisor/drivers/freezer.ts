@@ -3,6 +3,7 @@
  * `docker pause` isn't used, because Docker then reports the container as unhealthy until its next health
  * check.
  */
+import { once } from 'node:events'
 import { existsSync, readFileSync, statSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { PassThrough } from 'node:stream'
@@ -28,11 +29,15 @@ interface Freezer {
 }
 
 /**
- * A script that writes each value to its file once its standard input is closed or its time is up. The
- * services therefore also resume if this process is killed.
+ * A script that freezes the cgroups, and thaws them once its standard input is closed or its time is up. The
+ * services therefore also resume if this process is killed. A cgroup may be gone, because its process has exited.
+ * The agent's unit makes the cgroups read-only, so the script remounts them in a mount namespace of its own.
  */
-const THAW = `trap '' PIPE HUP INT TERM; echo ready; read -rt "$0"; status=$?
-  while [ $# -gt 0 ]; do echo "$1" >"$2"; shift 2; done 2>/dev/null; [ $status -le 128 ]`
+const FREEZE = `trap '' PIPE HUP INT TERM; freezers=("$@")
+  for root in ${CGROUPS}{,/unified,/freezer}; do mount -n -o remount,bind,rw $root 2>/dev/null; done
+  write() { for ((i = 0; i < \${#freezers[@]}; i += 3)); do echo "\${freezers[i + $1]}" >"\${freezers[i]}" || [ ! -e "\${freezers[i]}" ] || failed=1; done; }
+  write 1; status=1; [ -n "$failed" ] || { echo frozen; read -rt "$0"; status=$(($? > 128)); }
+  write 2; exit $status`
 /** How long the load balancers may still report a server as hung after it has resumed. */
 const RECOVERY_MS = 30_000
 
@@ -51,28 +56,22 @@ export async function withFrozen(
   ]
   writeFileSync(`${applicationFolder}/frozen`, '')
   const input = new PassThrough()
-  const ready = Promise.withResolvers<void>()
+  const output = new PassThrough()
   const expired = new AbortController()
-  const args = freezers.flatMap(({ thawed, path }) => [thawed, path])
-  const watchdog = run([...BASH, '-c', THAW, String(limitMs / 1_000), ...args], {
+  const args = freezers.flatMap(({ path, frozen, thawed }) => [path, frozen, thawed])
+  const thawed = run(['unshare', '--mount', ...BASH, '-c', FREEZE, String(limitMs / 1_000), ...args], {
     input,
-    onLine: () => ready.resolve(),
-    failure: `its files could not be copied in a pause of ${limitMs / 1_000} seconds`,
+    output,
+    failure: `its services could not be paused, or the copy took more than ${limitMs / 1_000} seconds`,
   })
-  watchdog.catch(failure => expired.abort(failure))
-  const set = (state: 'frozen' | 'thawed') => {
-    for (const each of freezers)
-      ignoreDeletedCgroup(undefined, () => writeFileSync(each.path, each[state], { flag: 'r+' }))
-  }
+  thawed.catch(failure => expired.abort(failure))
   try {
-    await Promise.race([ready.promise, watchdog])
-    set('frozen')
+    await Promise.race([once(output, 'data'), thawed])
     await poll(async () => freezers.every(isFrozen), { pauseMs: 2, signal: expired.signal })
     await work(expired.signal)
   } finally {
     input.end()
-    set('thawed')
-    await watchdog
+    await thawed
   }
 }
 
