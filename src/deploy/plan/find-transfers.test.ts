@@ -125,6 +125,22 @@ test.for([
   expect(resultOf(site, db({ image }))).toBe(result)
 })
 
+test.for([
+  ['postgres:18', '/var/lib/postgresql/data', {}, 'postgres-mount'],
+  ['postgis/postgis:18-3.6', '/var/lib/postgresql/data', {}, 'postgres-mount'],
+  ['postgres:18', '/var/lib/postgresql', {}, 'dump to b'],
+  ['postgres:18', '/var/lib/postgresql/data', { PGDATA: '/var/lib/postgresql/data' }, 'dump to b'],
+] as const)(
+  'an upgrade to %s with the volume at %s and %j results in %s (C1)',
+  async ([image, path, env, result]) => {
+    const site = await deployed()
+    site.host('b').lie = {
+      found: { data: { hasFiles: true, isLost: false, lacksBytes: 0, postgresMajor: 15 } },
+    }
+    expect(resultOf(site, db({ image, env, volumes: [`data:${path}`] }))).toBe(result)
+  },
+)
+
 test('a restore ignores a snapshot forged by a non-balancer host, and a later snapshot of an older generation', async () => {
   const site = await deployed()
   await site.run({ ...db(), restore: {} })

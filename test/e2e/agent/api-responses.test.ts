@@ -259,7 +259,7 @@ async function useBackups(lb: string, ip: string): Promise<void> {
     password,
     exclude: [],
     include: [],
-    sources: {},
+    sources: { '::2': password },
   })
   await ask(lb, 'POST /internal/backups', { application })
   await ask(lb, 'GET /internal/backups', { application })
@@ -280,6 +280,19 @@ async function useBackups(lb: string, ip: string): Promise<void> {
     toRawRequest('GET /internal/backup-file', piece),
   )
   check('GET /internal/backup-file', body)
+  const unlock = {
+    application,
+    token: deriveToken('push', password),
+    path: `locks/${'0'.repeat(64)}`,
+    isUnlock: true,
+  }
+  const unlocked = await askPeer(
+    'lb',
+    { ip, port: 7947 },
+    { keys },
+    toRawRequest('POST /internal/backup-file', unlock),
+  )
+  check('POST /internal/backup-file', unlocked.body)
 }
 
 test('real agents respond to every request with exactly the fields that its schema describes', async () => {

@@ -195,6 +195,10 @@ test('the data of a lost host is restored on the other host, and a deploy moves 
     ({ services, alerts = [] }) =>
       services.length === 0 && alerts.some(({ code }) => code === 'copies-differ'),
   )
+  // Any host could claim the newest generation, and muster.yaml still names the other one (S64).
+  expect(await muster(2, 'volumes', 'export', 'DATA_DIR', `${folderWith({})}/now`)).toContain(
+    'Choose one with --host',
+  )
   write(1, 'newest')
   await deploy(ACCEPT)
   expect([pageOn(2), on(2, 'grep -hx late volumes/snapshots/*/files/uploads/page')]).toEqual([

@@ -74,7 +74,7 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
     ['Which environment variables', 'COLOR=blue\r'],
     ['COLOR: blue', ''],
     ['Only write muster.yaml', '\r'],
-    ['Should Muster keep them?', `${DOWN}${DOWN}\r`],
+    ['Should Muster keep them?', `${DOWN}${DOWN}${DOWN}\r`],
   ])
   expect(first).toMatch(/written these files.*\r\n.*api\/notes\.db.*\r\n.*api\/generated/)
   expect(first, 'the URL must start on a new line (P35)').toMatch(/(\n|\[K)http:\/\/\S+\r\n/)
@@ -82,13 +82,16 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
 
   // Until the files are in a volume, no command may report that everything is fine (P27).
   await fetch(`${site}api`, { method: 'POST' })
-  expect(await deploy(0)).toMatch(/NO BACKUP[^]*data: \[notes\.db, generated\]/)
+  expect(await deploy(0)).toMatch(/would start without this data[^]*data: \[notes\.db, generated\]/)
   const backup = () => fleet.muster('shop', ['backup'])
-  expect(await backup()).toMatchObject({ status: 1, output: expect.stringContaining('INCOMPLETE') })
+  expect(await backup()).toMatchObject({
+    status: 0,
+    output: expect.stringContaining('outside its volumes'),
+  })
   await eventually(
     () => fleet.muster('shop', ['status']),
     ({ output }) =>
-      /data-outside-volume|has no backup/.test(output) && output.includes('muster deploy'),
+      /data-outside-volume|outside its volumes/.test(output) && output.includes('muster deploy'),
   )
   await answer(
     0,
@@ -139,6 +142,10 @@ test('the generated muster.yaml serves a static site, and an API whose data stay
     (await fleet.muster('shop', ['run', 'api', '--', 'sh', '-c', line])).output
   await answer(0, [], [['Should Muster keep them?', '\r']])
   expect(await inApi('wc -c other.db')).toContain('1 other.db')
+
+  await inApi('echo junk >junk.txt')
+  await answer(0, [], [['Should Muster keep them?', `${DOWN}${DOWN}\r`]]) // They aren't data (P39).
+  expect(readFileSync(path, 'utf8')).toContain('ephemeral: [generated, junk.txt]')
 
   // One failed form raises no alert, but the status must still lead to it.
   await fetch(`${site}api/sign-up`, { method: 'POST' })

@@ -9,6 +9,7 @@ import {
   readFileSync,
   rmSync,
   statSync,
+  utimesSync,
   writeFileSync,
 } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
@@ -18,6 +19,7 @@ import { join } from 'node:path'
 import { setTimeout as pause } from 'node:timers/promises'
 import { afterEach, beforeEach, expect, test } from 'vitest'
 import { until } from '../../../../test/harness/wait.ts'
+import { folderWith } from '../../../../test/support/folder-with.ts'
 import {
   identifyProcess,
   isAlive,
@@ -1155,6 +1157,17 @@ test.each(['auto', 'fixed'])(
     expect(supervisor.replace(next, cause)).toBe(false) // refused because of the backoff
   },
 )
+
+test('an instance is not replaced for hanging while a backup may have frozen it (S77)', async () => {
+  const applicationFolder = folderWith({})
+  const supervisor = await supervise(makeServiceSpec('web', ['sleep', '60'], { applicationFolder }))
+  const id = await readyInstance(supervisor, 'web')
+  const cause = { code: 'hung', drainMs: 0 } as const
+  writeFileSync(`${applicationFolder}/frozen`, '')
+  expect(supervisor.replace(id, cause)).toBe(false)
+  utimesSync(`${applicationFolder}/frozen`, 0, 0)
+  expect(supervisor.replace(id, cause)).toBe(true)
+})
 
 test('a service does not start while its port is used by another program, which would pass the readiness check for it', async () => {
   const other = createServer().listen(0, '127.0.0.1')

@@ -242,7 +242,7 @@ test('a bind mount that is swapped for a symlink after it was opened leaks nothi
 })
 
 test('a path that is too long to copy makes a live export fail, instead of being left out', async () => {
-  const { sh, data, makeEmpty } = makeHost()
+  const { sh, data } = makeHost()
   sh('cd data; name=$(printf %0250d); for _ in {1..17}; do mkdir $name; cd $name; done; echo x >page')
   onTestFinished(() => renameOrDelete({ delete: data }))
   await expect(textOf(packLive(data))).rejects.toThrow('too long')

@@ -124,7 +124,8 @@ export async function takeSnapshot(
       ...dump,
       ...store,
     ]
-    return void (await runRestic(location, command, { env, signal }))
+    await runRestic(location, command, { env, signal })
+    return
   }
   await using changes = await FileChanges.begin(source.volumes, source.files, signal)
   const databases = await backUpFiles(location, source, backUp(), signal)

@@ -185,7 +185,7 @@ export class Tasks {
     extendTimeout(remote.bytes)
     if (inInbox.includes(remote)) {
       const inbox = new Inbox(repository, remote.ip, password)
-      return void (await withDiskLimit(async limited => {
+      await withDiskLimit(async limited => {
         await inbox.keep(snapshot)
         // The other host may be running its next backup, so the next pull tries again.
         await inbox
@@ -193,7 +193,8 @@ export class Tasks {
           .catch(failure =>
             log.warn({ application, reason: messageOf(failure) }, 'cannot prune an inbox'),
           )
-      }))
+      })
+      return
     }
     const request = { application, token: deriveToken('pull', password) }
     await withDiskLimit(limited => {
@@ -210,7 +211,10 @@ export class Tasks {
 
   /** @returns the ID of the snapshot that was copied from this host's repository */
   async #upload(volume: Volume, backup: VolumeBackup, location: Location, context: RunContext) {
-    if (backup.isDirect) return void (await backup.runInBucket(location, context))
+    if (backup.isDirect) {
+      await backup.runInBucket(location, context)
+      return undefined
+    }
     const latest = this.#findLatestBackup(volume)
     if (latest === undefined) return undefined
     context.extendTimeout(latest.bytes)
