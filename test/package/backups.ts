@@ -103,6 +103,10 @@ async function destroyed(): Promise<void> {
   await zoo.type('deploy')
   await zoo.check()
   await zoo.type('backup --verify')
+  await eventually(
+    () => Application.entrance.sh('muster status zoo -o json').then(JSON.parse),
+    ({ backups }) => backups.length === 6 && backups.every((each: object) => 'verifiedMs' in each),
+  )
   await host.sh(
     `${PSQL} -c "CREATE FUNCTION total() RETURNS bigint LANGUAGE plpgsql AS 'BEGIN RETURN count(*) FROM orders; END'; CREATE MATERIALIZED VIEW totals AS SELECT total()"`,
   )

@@ -279,7 +279,7 @@ async function checkFirstBackup(
   const id = crypto.randomUUID()
   assert.equal((await ask(`/notes?id=${id}`, 'POST')).status, 200)
   if (writesFiles) {
-    assert.match(await type('! muster backup'), /INCOMPLETE/)
+    assert.match(await type('muster backup'), /written:ALL/)
     const enter = `until grep -qs 'keep them?' ../${name}.typed; do sleep 0.2; done; printf '\\r'`
     await type(
       `timeout 120 sh -c "${enter}" | script -qefc 'stty cols 200; muster deploy' ../${name}.typed`,

@@ -33,8 +33,14 @@ export function* planBackupBeforeChange(
   yield { kind: 'back-up', host, volumes: changed.map(({ name }) => name), isRequired }
 }
 
+/** `SOURCE_COMMIT` is ignored, because it changes whenever the code does. */
 function listStarts(release: Release | undefined, volume: string): object[] {
   return Object.values(release?.settings.services ?? {})
     .filter(({ mounts }) => filterWritableMounts(mounts).some(mount => mount.volume === volume))
-    .map(({ image, entrypoint, command, env }) => ({ image, entrypoint, command, env }))
+    .map(({ image, entrypoint, command, env }) => ({
+      image,
+      entrypoint,
+      command,
+      env: { ...(env as object), SOURCE_COMMIT: undefined },
+    }))
 }

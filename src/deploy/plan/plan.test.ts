@@ -740,6 +740,16 @@ const ROWS: Record<string, Row> = {
     }),
     refusals: ['database-restarts'],
   },
+  'new code alone needs no backup of its volume': {
+    before: [web({ data: true })],
+    command: { ...web({ data: true }), ...V2 },
+    steps: `build a, ${ALL}`,
+  },
+  'a new command is preceded by a backup of its volume (V39)': {
+    before: [web({ data: true })],
+    command: web({ data: true, command: 'node other.js' }),
+    steps: 'store a b c, back-up a, switch',
+  },
   'a container that is not a database restarts without confirmation (V29)': {
     before: [db({ engine: 'files' })],
     command: db({ engine: 'files', env: { A: 'b' } }),

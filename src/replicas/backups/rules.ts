@@ -13,7 +13,7 @@ export const FAILURES_MIN = 3
 export const INTERVAL_MS = 900_000
 export const VERIFY_INTERVAL_MS = 7 * DAY_MS
 /** A volume's first test restore waits this long after its first backup, when the deploy is over. */
-export const FIRST_VERIFY_MS = 600_000
+const FIRST_VERIFY_MS = 600_000
 const RETRY_MS = 60_000
 /** The time of day at which daily tasks run, in milliseconds after midnight UTC. */
 const NIGHT_MS = 3 * HOUR_MS
@@ -56,6 +56,27 @@ export function isTaskDue(last: Run | undefined, intervalMs: number, nowMs: numb
   // limit that delay, so that a run that hung for an hour doesn't block backups for a day.
   const restMs = Math.min(durationMs / TIME_SHARE, failures > 0 ? durationMs + HOUR_MS : Infinity)
   return nowMs >= startMs + Math.max(pauseMs, restMs)
+}
+
+/**
+ * Returns true if a volume should be restored as a test now: soon after its first backup, and then weekly.
+ * @param last the last test, whose `digest` is only set if a test has passed
+ */
+export function isTestRestoreDue(
+  snapshots: readonly Snapshot[],
+  { name, ip, generation }: Pick<Volume, 'name' | 'ip' | 'generation'>,
+  last: Run | undefined,
+  nowMs: number,
+): boolean {
+  if (last?.failures || last?.digest) return isTaskDue(last, VERIFY_INTERVAL_MS, nowMs)
+  return snapshots.some(
+    each =>
+      each.volume === name &&
+      each.ip === ip &&
+      each.generation === generation &&
+      each.storedMs > (last?.startMs ?? 0) &&
+      each.storedMs + FIRST_VERIFY_MS <= nowMs,
+  )
 }
 
 /**

@@ -19,7 +19,7 @@ const SERVER = `const fs = require('fs')
 const file = 'notes.db'
 fs.appendFileSync(file, '')
 fs.mkdirSync('generated', { recursive: true })
-fs.writeFileSync('generated/types.txt', 'a file that is larger than the database')
+fs.writeFileSync('generated/types.txt', 'a file that is larger than the database, made by ' + process.pid)
 const lock = require('net').createServer().listen('\\0shop-lock')
 require('http').createServer((request, response) => {
   if (request.method === 'POST') fs.appendFileSync(file, 'x')
@@ -264,11 +264,19 @@ test("if two hosts wrote the same files, one host's files stay in use and the ot
   expect(backup.status, backup.output).toBe(0)
 
   // If the search for written files fails, that must not be mistaken for finding no files.
-  await fleet.muster('shop', ['run', 'web', '--', 'sh', '-c', 'touch $(seq -f note-%g.txt 1001)'])
-  expect(await fleet.muster('shop', ['backup'])).toMatchObject({
-    status: 1,
-    output: expect.stringContaining('may be INCOMPLETE'),
-  })
+  await fleet.muster('shop', [
+    'run',
+    'web',
+    '--',
+    'sh',
+    '-c',
+    'for n in $(seq 1001); do echo >note-$n.txt; done',
+  ])
+  const [, id = ''] =
+    /^(\w+) +written:ALL .* [1-9]\S* MiB/m.exec((await fleet.muster('shop', ['backup'])).output) ?? []
+  const directory = `${folderWith({})}/written`
+  await fleet.muster('shop', ['volumes', 'export', 'written:ALL', directory, '--snapshot', id])
+  expect(existsSync(`${directory}/processes/code/note-1001.txt`)).toBe(true)
 })
 
 /**
@@ -298,7 +306,7 @@ async function answerIn(fleet: DeployTier, status: number, args: string[], steps
   return output
 }
 
-test('files in DATA_DIR make a backup fail until their service has the `data` setting', async () => {
+test('files in DATA_DIR are backed up with a warning until their service has the `data` setting (S73)', async () => {
   await using fleet = await DeployTier.open([1])
   const deploy = async (more: object) => {
     const web = {
@@ -312,7 +320,12 @@ test('files in DATA_DIR make a backup fail until their service has the `data` se
     expect(await fleet.muster('shop', ['deploy', '--canary-time', '0'])).toMatchObject({ status: 0 })
     return await fleet.muster('shop', ['backup'])
   }
-  expect(await deploy({})).toMatchObject({ status: 1, output: expect.stringContaining('data: true') })
+  expect(await deploy({})).toMatchObject({
+    status: 0,
+    output: expect.stringMatching(
+      /written:ALL .* 4 KiB[^]*data: true|data: true[^]*written:ALL .* 4 KiB/,
+    ),
+  })
   const backup = await deploy({ data: true })
   expect(backup.status, backup.output).toBe(0)
 })

@@ -31,9 +31,9 @@ import { originalIdOf, shortIdOf } from '../listing.ts'
 import {
   DAY_MS,
   FAILURES_MIN,
-  FIRST_VERIFY_MS,
   findLatestBackup,
   isTaskDue,
+  isTestRestoreDue,
   isBackupLate,
   SKEW_MS_MAX,
   WRITTEN_FILES,
@@ -108,8 +108,8 @@ export class Backups {
   readonly #entries = new Map<string, Entry>()
   /**
    * Maps `APPLICATION/IP/KIND` to the time at which each volume of the host at `IP` was last copied.
-   * `KIND` is `snapshot`, `pull`, `upload` or, for the last test restore that passed, `verify`. Don't trust these times, because any member can forge
-   * them.
+   * `KIND` is `snapshot`, `pull`, `upload` or, for the last test restore that passed, `verify` on that host and
+   * `verify-copy` on its backup host. Don't trust these times, because any member can forge them.
    */
   readonly #times: Table<Record<string, number>>
   readonly #startedAtMs: number
@@ -261,7 +261,12 @@ export class Backups {
         snapshotMs: this.#findLastCopyMs(application, volume, 'snapshot'),
         copyMs: this.#findLastCopyMs(application, volume, 'pull'),
         offsiteMs: this.#findLastCopyMs(application, volume, 'upload'),
-        verifiedMs: this.#findLastCopyMs(application, volume, 'verify'),
+        verifiedMs:
+          Math.max(
+            ...(['verify', 'verify-copy'] as const).map(
+              kind => this.#findLastCopyMs(application, volume, kind) ?? 0,
+            ),
+          ) || undefined,
       })),
     )
   }
@@ -427,17 +432,8 @@ export class Backups {
     const last = catalog.runs[name]
     const nowMs = this.#deps.clock.wallMs()
     if (kind === 'pull' && !this.#findLiveNode(volume?.ip)) return false
-    if (kind === 'verify' && !last?.failures && !untilMs())
-      return catalog.snapshots.some(
-        ({ volume: other, ip, generation, storedMs }) =>
-          (last === undefined || storedMs > last.startMs) &&
-          other === volume?.name &&
-          ip === volume.ip &&
-          generation === volume.generation &&
-          storedMs + FIRST_VERIFY_MS <= nowMs,
-      )
-    if (volume === undefined || kind === 'verify' || last?.failures)
-      return isTaskDue(last, intervalMs, nowMs)
+    if (kind === 'verify' && volume) return isTestRestoreDue(catalog.snapshots, volume, last, nowMs)
+    if (volume === undefined || last?.failures) return isTaskDue(last, intervalMs, nowMs)
     const isBehind =
       kind === 'snapshot'
         ? !untilMs() && volume.name !== WRITTEN_FILES && !catalog.lacksRoom?.includes(volume.name)
@@ -475,11 +471,13 @@ export class Backups {
   }
 
   async #announceBackupTimes({ repository, tasks }: Entry): Promise<void> {
-    const copies = tasks.flatMap(({ kind, volume, untilMs }) =>
-      volume
-        ? { key: `${repository.application}/${volume.ip}/${kind}`, name: volume.name, atMs: untilMs() }
-        : [],
-    )
+    const copies = tasks.flatMap(({ kind, volume, untilMs }) => {
+      if (volume === undefined) return []
+      // Each entry has only one writer, because writing it replaces all of its times.
+      const isCopyTest = kind === 'verify' && volume.ip !== this.#deps.serf.local().ip
+      const key = `${repository.application}/${volume.ip}/${isCopyTest ? 'verify-copy' : kind}`
+      return { key, name: volume.name, atMs: untilMs() }
+    })
     for (const [key, same] of Map.groupBy(copies, copy => copy.key)) {
       const times = Object.fromEntries(same.flatMap(({ name, atMs }) => (atMs ? [[name, atMs]] : [])))
       if (!isDeepStrictEqual(times, this.#times.get(key)?.value ?? {}))
@@ -562,7 +560,7 @@ export class Backups {
   #findLastCopyMs(
     application: string,
     { name, ip }: Pick<Volume, 'name' | 'ip'>,
-    kind: Task['kind'],
+    kind: Task['kind'] | 'verify-copy',
   ): number | undefined {
     const times = this.#times.get(`${application}/${ip}/${kind}`)?.value ?? {}
     return Object.hasOwn(times, name) ? times[name] : undefined
