@@ -99,8 +99,9 @@ passwords)
     [ -z "$(value_of USER)" ] || MYSQL_PWD=$(value_of PASSWORD) "$client" --user "$(value_of USER)" -e 'SELECT 1'
     exit
   fi
+  # The server ignores an account with a host name if it doesn't resolve names.
   set_password() {
-    [ -z "$2" ] || sql -e "SELECT CONCAT('ALTER USER ', QUOTE(user), '@', QUOTE(host)) FROM mysql.user WHERE user = $(quote "$1")" |
+    [ -z "$2" ] || sql -e "SELECT CONCAT('ALTER USER IF EXISTS ', QUOTE(user), '@', QUOTE(host)) FROM mysql.user WHERE user = $(quote "$1")" |
       while IFS= read -r statement; do printf '%s IDENTIFIED BY %s;\n' "$statement" "$(quote "$2")"; done
   }
   statements=$(set_password root "$(value_of ROOT_PASSWORD)" && set_password "$(value_of USER)" "$(value_of PASSWORD)")

@@ -12,6 +12,7 @@ import { folderOf, setUpLaptop } from '../booted/laptop.ts'
 import { FILES, sh } from '../booted/shell.ts'
 import { eventually } from '../harness/wait.ts'
 import { ACCEPT, acceptOptionsIn } from '../support/accepting.ts'
+import { doctorSays, followAdvice, followRareAdvice } from './backups/advice.ts'
 import {
   Application,
   buildThatRuns,
@@ -44,6 +45,7 @@ const STORIES = {
   upgrade,
   passwords,
   imports,
+  advice: () => followRareAdvice(blog, wiki),
   faults,
   migration,
   partial,
@@ -546,24 +548,6 @@ async function reboots(): Promise<void> {
   provider.close()
 }
 
-/**
- * Runs the indented commands that a message suggests, as written. For an import, it adds `--yes` in
- * place of the confirmation that an operator would type.
- */
-async function followAdvice(
-  each: Application,
-  message: string,
-  { beforeImport = async (): Promise<unknown> => undefined } = {},
-): Promise<void> {
-  const commands = message.match(/(?<=^ +muster ).*/gm) ?? []
-  assert(commands.length > 0, 'the message has NO commands')
-  for (const command of commands) {
-    const isImport = command.startsWith('volumes import')
-    if (isImport) await beforeImport()
-    await each.type(isImport ? `${command} --yes` : command)
-  }
-}
-
 /** Updates `hosts` in every `muster.yaml`, as a restore onto another host tells the operator to do. */
 async function keepOn({ ip }: Host): Promise<void> {
   for (const each of ALL) await each.edit({ hosts: ip })
@@ -607,14 +591,6 @@ async function bothAlive(): Promise<void> {
 
 function alertedCommand({ name }: Application): Promise<string> {
   return doctorSays(new RegExp(`(?<=muster )restore ${name} --from \\S+`))
-}
-
-async function doctorSays(words: RegExp): Promise<string> {
-  const { output } = await eventually(
-    () => Application.entrance.run('muster doctor'),
-    now => words.test(now.output),
-  )
-  return words.exec(output)?.[0] ?? ''
 }
 
 pointDnsTo(HOSTS[1])

@@ -225,6 +225,10 @@ test('copies that have diverged raise an alert, and stop a deploy until one is c
     ({ alerts = [] }) => alerts.some(({ summary }) => summary.startsWith('host-1 has a diverged copy')),
   )
   const refusal = await muster(2, 'deploy')
+  const directory = `${folderWith({})}/copy`
+  const [look = ''] = /volumes export \S+ DIRECTORY --host HOST/.exec(refusal) ?? []
+  await muster(0, ...look.replace('HOST', fleet.tier.ip(1)).replace('DIRECTORY', directory).split(' '))
+  expect(readFileSync(`${directory}/uploads/page`, 'utf8')).toBe('restored\n')
   const [, token = ''] =
     new RegExp(`^ +${fleet.tier.ip(1)} +\\d+ +20.* --accept (\\w+)`, 'm').exec(refusal) ?? []
   await deploy('--accept', token, ACCEPT)

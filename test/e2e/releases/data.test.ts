@@ -1,126 +1,26 @@
-/**
- * Tests application data on two hosts, of which the second runs a real Docker daemon. The servers here
- * are fakes that can misbehave on demand, while the soak test uses a real PostgreSQL.
- */
+/** Tests what happens to an application's data in deploys, crashes and removals. */
 import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
-import { afterAll, beforeAll, expect, onTestFinished, test } from 'vitest'
-import { DeployTier } from '../../harness/deploy-tier.ts'
-import { HostEngines } from '../../harness/host-engines.ts'
+import { expect, onTestFinished, test } from 'vitest'
+import { findCeleryWorker } from '../../../src/application/detect/languages.ts'
 import { eventually, until } from '../../harness/wait.ts'
-import { ACCEPT, acceptOptionsIn, runAccepting } from '../../support/accepting.ts'
+import { ACCEPT, acceptOptionsIn } from '../../support/accepting.ts'
 import { folderWith } from '../../support/folder-with.ts'
+import {
+  application,
+  containerOf,
+  engines,
+  fleet,
+  NODE,
+  onSecond,
+  PGDATA,
+  rowsOf,
+  sh,
+  startEngine,
+  useDataSite,
+} from './data-site.ts'
 
-const PGDATA = '/var/lib/postgresql/data'
-/**
- * A CGI script that responds to the query `?PATH` with the contents of that file. The query `?+PATH`
- * first appends an "x" to the file.
- */
-const CGI = `#!/bin/sh
-path=\${QUERY_STRING#+}
-[ "$path" = "$QUERY_STRING" ] || { mkdir -p "$(dirname "$path")" && printf x >>"$path"; }
-printf 'Content-Type: text/plain\\r\\n\\r\\n'; cat "$path"`
-const NODE = `const fs = require('fs'), { dirname } = require('path')
-if (fs.readFileSync('version', 'utf8') === 'bad') process.exit(1)
-require('http').createServer(({ url }, response) => {
-  const query = url.split('?')[1] ?? '', path = query.replace('+', '').replace('~', process.env.HOME)
-  if (query[0] === '+') fs.mkdirSync(dirname(path), { recursive: true }), fs.appendFileSync(path, 'x')
-  response.end(fs.existsSync(path) ? fs.readFileSync(path) : '')
-}).listen(process.env.PORT)`
-/**
- * A fake PostgreSQL that records each start and each stop in its volume. It takes a second to stop,
- * unless `STOP_SECONDS` is set.
- */
-const DATABASE = `#!/bin/sh
-mkdir -p $PGDATA/global && cd $PGDATA && touch global/pg_control
-case $VERSION in bad | hung) rm rows; echo 'FATAL: wrong format'; [ $VERSION = bad ] && exit 1; exec sleep 600 ;; esac
-echo "start $VERSION" >>rows
-trap 'sleep \${STOP_SECONDS:-1}; echo end >>rows; exit' TERM
-httpd -f -p 80 & wait`
-/** A fake Redis that only saves its data when it stops. */
-const REDIS = `#!/bin/sh
-trap 'echo saved >/data/rows; exit' TERM
-httpd -f -p 80 & wait`
-
-let fleet: DeployTier
-let engines: HostEngines
-
-beforeAll(async () => {
-  fleet = await DeployTier.open([1, 2])
-  engines = new HostEngines(fleet.tier)
-  await startEngine()
-  const root = `${fleet.tier.directory}/image`
-  const build = `mkdir -p "$0/bin" "$0/www/files/cgi-bin" && cd "$0" && cp /bin/busybox bin && chroot . /bin/busybox --install -s /bin
-    echo "$1" >www/files/cgi-bin/f && echo "$2" >bin/postgres && echo "$3" >bin/redis-server && chmod +x www/files/cgi-bin/f bin/postgres bin/redis-server && tar -cf "$0.tar" .`
-  execFileSync('sh', ['-ec', build, root, CGI, DATABASE, REDIS])
-  const add = (name: string, ...lines: string[]) =>
-    engines.docker(2, 'import', ...lines.flatMap(line => ['-c', line]), `${root}.tar`, name)
-  for (const version of ['1', '2'])
-    await add(
-      `notes:${version}`,
-      'WORKDIR /www',
-      'VOLUME /data /tmp',
-      'CMD ["httpd", "-f", "-h", "/www/files"]',
-    )
-  await add('redis:1', 'VOLUME /data', 'CMD ["redis-server"]')
-  for (const version of ['1', '2', 'bad', 'hung', 'elsewhere'])
-    await add(
-      `pg:${version}`,
-      `ENV VERSION=${version} PGDATA=${version === 'elsewhere' ? '/other' : PGDATA}`,
-      'CMD ["postgres"]',
-    )
-})
-afterAll(async () => {
-  await fleet[Symbol.asyncDispose]()
-  engines[Symbol.dispose]()
-})
-
-function startEngine(): Promise<void> {
-  return engines.start(2, ['--host=unix:///run/docker.sock'])
-}
-
-function application(name: string) {
-  const muster = async (status: number, ...args: string[]) => {
-    const ended = await runAccepting(args, words => fleet.muster(name, words))
-    expect(ended.status, ended.output).toBe(status)
-    return ended.output
-  }
-  fleet.commit(name, 'v1')
-  return {
-    muster,
-    /**
-     * Returns the application's route, and removes the application after the test, because only one
-     * application at a time can use the domain `*`.
-     */
-    get domains() {
-      onTestFinished(async () => {
-        await muster(0, 'deploy', '--remove', ACCEPT)
-      })
-      return `*/cgi-bin/f/${name}`
-    },
-    deploy: (services: object, status = 0, ...args: string[]) => {
-      fleet.configure(name, [1, 2], services)
-      return muster(status, 'deploy', '--canary-time', '0', ...args)
-    },
-    ask: (query: string) => sh(`curl -sS '${fleet.tier.site}cgi-bin/f/${name}?${query}'`),
-    /**
-     * Returns `PATH:LINE` for each line of each file in the host's snapshots that were made for
-     * `reason`. Only snapshots that are stored as directories are searched.
-     */
-    kept: (host: number, reason = 'set-aside') =>
-      sh(`cd ${fleet.tier.directory}/host-${host}/s/apps/${name}/volumes/snapshots || exit 0
-        for file in $(grep -ls '"${reason}"' */snapshot.json); do (cd "\${file%/*}/files" && grep -r . .); done; :`),
-  }
-}
-
-const sh = (line: string) => execFileSync('sh', ['-c', line], { encoding: 'utf8' })
-const onSecond = () => ({ hosts: fleet.destination(2) })
-const containerOf = async (name: string) =>
-  (await engines.docker(2, 'ps', '-q', `--filter=name=${name}`)).trim()
-const rowsOf = (volume: string) =>
-  readFileSync(`${fleet.tier.directory}/docker-2/data-root/volumes/${volume}/_data/rows`, 'utf8')
-    .trim()
-    .replaceAll('\n', ', ')
+useDataSite()
 
 test('files that a process wrote stop a deploy, are moved into a volume, and survive a failed deploy and a rollback', async () => {
   const { deploy, muster, ask, kept, domains } = application('wiki')
@@ -173,28 +73,6 @@ test('files that a process wrote stop a deploy, are moved into a volume, and sur
   expect(await muster(0, 'deploy', '--remove')).toMatch(/DATA_DIR .* unused .*apps\/wiki\/data$/m)
   await muster(0, 'volumes', 'delete', 'DATA_DIR', '--yes')
   expect(sh(`ls -A ${fleet.tier.directory}/host-2/s/apps/wiki/data`)).toBe('')
-})
-
-test("the printed commands for moving a file into a volume keep the volume's other files (V37)", async () => {
-  const { deploy, muster, ask, domains } = application('orders')
-  const cwd = fleet.folderOf('orders')
-  cpSync(folderWith({ 'server.js': NODE }), cwd, { recursive: true })
-  fleet.commit('orders', 'v1')
-  const web = { command: 'node server.js', data: ['uploads'], domains, ...onSecond() }
-  await deploy({ web })
-  ask('+uploads/a')
-  ask('+/tmp/sessions.db')
-
-  fleet.commit('orders', 'v2')
-  const advice = await deploy({ web }, 2)
-  expect(advice).toContain('No volume can keep /tmp/sessions.db')
-  for (const [line, program, words = ''] of advice.matchAll(/^ +(muster|cp) (.*)$/gm))
-    if (program === 'cp') execFileSync('sh', ['-ec', line], { cwd })
-    else await muster(0, ...words.split(' '), ...(words.includes('import') ? ['--yes'] : []))
-
-  expect(sh(`cd ${fleet.tier.directory}/host-2/s/apps/orders/data && grep -r . | sort`)).toBe(
-    'sessions.db:x\nuploads/a:x\n',
-  )
 })
 
 test('data outside a volume raises an alert without the user running a command (V19)', {
@@ -692,6 +570,17 @@ test('files that the build or every start writes are not data, but a generated k
   fleet.commit('compiled', 'v3')
   expect(await deploy({ web }, 2)).toContain('main.js')
   await muster(0, 'backup')
+})
+
+test('the schedule of the Celery worker that Muster proposes is not data (P38)', async () => {
+  const { deploy, muster } = application('beat')
+  const project = { searchSourceFiles: () => [{ file: 'app.py' }] } as never
+  const schedule = findCeleryWorker(project)['worker']?.split(' ').at(-1)
+  const worker = { command: `date +%N >${schedule}.db && exec sleep 600`, restart: { stable: '1s' } }
+  await deploy({ worker })
+  await muster(0, 'backup')
+  fleet.commit('beat', 'v2')
+  expect(await deploy({ worker })).not.toContain('has written')
 })
 
 test("a build can reach the release's new databases, and a failed build leaves nothing that blocks the next deploy", async () => {

@@ -20,7 +20,7 @@ const DATABASES = process.env['CONDA_DATABASES'] ?? ''
 const OPTIONS = { disk: '5g', variables: 'BOOT_CONTAINERS=yes BOOT_PLAIN=/var/lib/docker' }
 export const HOSTS = [new Host('one', 11, OPTIONS), new Host('two', 12, OPTIONS)] as const
 
-const MARIADB = {
+export const MARIADB_ENV = {
   MARIADB_USER: 'shop',
   MARIADB_PASSWORD: 'secret',
   MARIADB_DATABASE: 'shop',
@@ -45,10 +45,20 @@ const APPLICATIONS = {
       env: { POSTGRES_PASSWORD: 'secret' },
     },
   },
+  till: {
+    stores: ['postgres'],
+    web: { env: { PGHOST: '${DB_SERVICE_HOST}', PGPORT: '${DB_SERVICE_PORT}', PGPASSWORD: 'secret' } },
+    db: {
+      image: 'postgres:15',
+      port: 5432,
+      volumes: ['/srv/till/pg:/var/lib/postgresql/data'],
+      env: { POSTGRES_PASSWORD: 'secret' },
+    },
+  },
   blog: {
     stores: ['mysql'],
     web: {},
-    db: { image: 'mariadb:10', port: 3306, volumes: ['data:/var/lib/mysql'], env: MARIADB },
+    db: { image: 'mariadb:10', port: 3306, volumes: ['data:/var/lib/mysql'], env: MARIADB_ENV },
   },
   wiki: {
     stores: ['sqlite', 'files'],

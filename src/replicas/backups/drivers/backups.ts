@@ -289,6 +289,8 @@ export class Backups {
     for (const { name: task, kind, volume } of tasks) {
       const { problem, failures = 0 } = catalog.runs[task] ?? {}
       if (problem === undefined || (kind === 'pull' && !this.#findLiveNode(volume?.ip))) continue
+      if (problem.kind === 'damaged')
+        yield { code: 'backup-damaged', application, problem: problem.text }
       if (kind === 'verify') {
         if (problem.kind !== 'no-room')
           yield {
@@ -298,9 +300,7 @@ export class Backups {
             problem: problem.text,
           }
       } else if (problem.kind === 'no-room') yield { code: 'backup-no-room', application }
-      else if (problem.kind === 'damaged')
-        yield { code: 'backup-damaged', application, problem: problem.text }
-      else if (failures >= FAILURES_MIN)
+      else if (problem.kind === 'failed' && failures >= FAILURES_MIN)
         yield { code: 'backup-failed', application, task, problem: problem.text }
     }
     const shortenedAtMs = catalog.runs[EARLY_DELETION]?.startMs ?? 0

@@ -308,18 +308,20 @@ test.for([
     'a corrupt SQLite file',
     'dd if=/dev/zero of=data/shop.db bs=4096 seek=9 count=2 conv=notrunc 2>&1',
     ':',
-    /SQLite database is damaged.*shop.db/,
+    { kind: 'failed', text: expect.stringMatching(/SQLite database is damaged.*shop.db/) },
   ],
-  ['a damaged repository', ':', 'find backups/restic/data -type f -exec shred -x -n 1 {} +', /./],
-] as const)('a test restore finds %s (V41)', async ([, beforeBackup, afterBackup, text]) => {
+  [
+    'a damaged repository',
+    ':',
+    'find backups/restic/data -type f -exec shred -x -n 1 {} +',
+    { kind: 'damaged' },
+  ],
+] as const)('a test restore finds %s (V41)', async ([, beforeBackup, afterBackup, problem]) => {
   const { sh, runTask } = await host()
   sh(`${DATABASE}; ${beforeBackup}`)
   expect(await runTask()).toBeUndefined()
   sh(afterBackup)
-  expect(await runTask(TEST_RESTORE)).toMatchObject({
-    kind: 'failed',
-    text: expect.stringMatching(text),
-  })
+  expect(await runTask(TEST_RESTORE)).toMatchObject(problem)
 })
 
 test('a test restore is skipped if the volume would not fit (V41)', async () => {

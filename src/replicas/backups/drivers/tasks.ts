@@ -138,7 +138,8 @@ export class Tasks {
     const { clock, storage } = this.#deps
     const repository = this.#repository
     const name = `test restore of ${volume.name} from ${volume.host}`
-    const run = async ({ last, extendTimeout, withDiskLimit }: RunContext) => {
+    const run = async (context: RunContext) => {
+      const { last, extendTimeout, withDiskLimit } = context
       const isOwn = volume.ip === this.#deps.ip
       if (isOwn && repository.catalog.lacksRoom?.includes(volume.name)) throw new NoRoomError(NO_ROOM)
       const snapshot = withData(this.#findLatestBackup(volume))
@@ -148,7 +149,11 @@ export class Tasks {
       await withDiskLimit(
         signal => verifySnapshot(stores, snapshot, this.#release, signal),
         snapshot.bytes,
-      )
+      ).catch(async (failure: unknown) => {
+        // A new snapshot doesn't help if the repository is damaged, because it reuses the stored data.
+        if (!(failure instanceof NoRoomError)) await this.#assertIntact('--read-data', context)
+        throw failure
+      })
       return String(Math.floor(clock.wallMs()))
     }
     const untilMs = () => Number(repository.catalog.runs[name]?.digest) || undefined
@@ -231,28 +236,26 @@ export class Tasks {
     return copied ?? backup.findLatestDirect('bucket')
   }
 
-  async #checkLocalRepository({
-    last,
-    signal,
-    extendTimeout,
-  }: RunContext): Promise<string | undefined> {
-    const { snapshots, bytes } = this.#repository.catalog
-    if (last === undefined || snapshots.length === 0) return undefined
+  async #checkLocalRepository(context: RunContext): Promise<string | undefined> {
+    const { last } = context
+    if (last === undefined || this.#repository.catalog.snapshots.length === 0) return undefined
     // Each run checks the next subset of the data. `last.digest` holds the number of the last subset
     // that passed, so after a failure the same subset is checked again.
     const part = (Number(last.digest ?? 0) % CHECK_PARTS) + 1
-    extendTimeout(bytes)
+    await this.#assertIntact(`--read-data-subset=${part}/${CHECK_PARTS}`, context)
+    return String(part)
+  }
+
+  /** @param scope restic's option for the data to read */
+  async #assertIntact(scope: string, { signal, extendTimeout }: RunContext): Promise<void> {
+    extendTimeout(this.#repository.catalog.bytes)
     await this.#repository
-      .run(
-        [...LOW_PRIORITY, ...RESTIC, 'check', '--no-lock', `--read-data-subset=${part}/${CHECK_PARTS}`],
-        { signal },
-      )
+      .run([...LOW_PRIORITY, ...RESTIC, 'check', '--no-lock', scope], { signal })
       .catch((cause: unknown) => {
         throw cause instanceof ProgramError && cause.status === 1
           ? new DamagedError(cause.message, { cause })
           : cause
       })
-    return String(part)
   }
 
   async #checkOffsite(
