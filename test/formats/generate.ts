@@ -13,7 +13,7 @@ import { eventually } from '../harness/wait.ts'
 import { HOSTS, say, setUpHosts } from '../package/backups/site.ts'
 import { Build, runMuster } from './generate/builds.ts'
 import type { Manifest } from './generate/manifest.ts'
-import { APPS, OFFSITE, Recorder, type Volume } from './generate/recorder.ts'
+import { APPS, NOTES, OFFSITE, Recorder, type Volume } from './generate/recorder.ts'
 
 const [DATA_HOST, BACKUP_HOST] = HOSTS
 const DOMAIN = 'wiki.example.org'
@@ -105,11 +105,15 @@ async function runWiki(build: Build, recorder: Recorder): Promise<Volume> {
   wiki.rows = backedUp
   await backUp(wiki, recorder)
 
-  await commitWith(['sh', '-c', 'printf "<%s>\\n" 901 902 903 >notes.txt; exec python3 orders.py'])
+  const writeNotes = `{ printf "<%s>\\n" ${NOTES.join(' ')}; date +%N; } >notes.txt`
+  await commitWith(['sh', '-c', `${writeNotes}; exec python3 orders.py`])
   await runMuster('wiki', build.deploy)
-  await commitWith('python3 -u orders.py')
+  await backUp(wiki, recorder)
+  // From here on, a file changes during each backup.
+  const touch = 'while sleep 0.02; do touch uploads/orders.txt; done'
+  await commitWith(['sh', '-c', `${touch} & exec python3 orders.py`])
   await runMuster('wiki', build.deployAndSetAside)
-  const rows = { 'code/notes.txt': [901, 902, 903] }
+  const rows = { 'code/notes.txt': NOTES }
   await recorder.recordSetAside('deploy', { ...wiki, volume: 'written:processes', rows })
   await backUp(wiki, recorder)
 

@@ -9,6 +9,8 @@ import type { Directory, ResticSnapshot, Rows, SetAsideDirectory } from './manif
 
 export const APPS = '/var/lib/muster/apps'
 export const OFFSITE = { path: '/srv/offsite/wiki', password: 'the off-site password' }
+/** The rows in the one file that is written outside a volume. */
+export const NOTES = [901, 902, 903]
 
 /** An application with one volume, and the rows that the volume has now. */
 export interface Volume {
@@ -33,9 +35,14 @@ export class Recorder {
   /** Records that the new snapshots have the volume's current rows. Call it before the rows change. */
   async recordSnapshots({ application, volume, rows }: Volume): Promise<void> {
     for (const repository of repositoriesOf(application))
-      for (const { id, original, time, tags } of await this.#list(repository))
+      for (const { id, original, time, tags } of await this.#list(repository)) {
+        const notes = tags.includes('bytes=0') ? {} : { 'processes/code/notes.txt': NOTES }
+        const contents = tags.includes('volume=written%3AALL')
+          ? { volume: 'written:ALL', rows: notes }
+          : { volume, rows }
         if (!this.#snapshots.has(id))
-          this.#snapshots.set(id, { ...repository, volume, id, original, time, tags, rows })
+          this.#snapshots.set(id, { ...repository, ...contents, id, original, time, tags })
+      }
   }
 
   /** Records that the one new set-aside directory of the application has these rows. */
@@ -69,8 +76,10 @@ export class Recorder {
     return snapshots.toSorted((a, b) => Date.parse(a.time) - Date.parse(b.time))
   }
 
+  /** Leaves out the second parts of snapshots, which have the files that changed during the backup. */
   async #list(repository: Repository): Promise<Listed[]> {
-    return JSON.parse(await this.#host.sh(`${resticFor(repository)} snapshots --json`)) ?? []
+    const all: Listed[] = JSON.parse(await this.#host.sh(`${resticFor(repository)} snapshots --json`))
+    return (all ?? []).filter(({ tags }) => !tags.some(tag => tag.startsWith('changes=')))
   }
 
   /** Format 0 uses `aside/NAME`, and later formats use `volumes/snapshots/ID/files`. */
