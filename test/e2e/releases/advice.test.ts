@@ -49,7 +49,7 @@ test("the printed commands for moving a file into a volume keep the volume's oth
 
 test('a renamed application gets its data', SLOW, async () => {
   const [old, renamed] = [application('before'), application('after')]
-  const web = notes({ volumes: ['files:/data'], domains: 'http://renamed.example.org' })
+  const web = notes({ volumes: ['files:/data'], domains: renamed.domains })
   const file = (name: string) =>
     `${fleet.tier.directory}/docker-2/data-root/volumes/${name}_files/_data/row`
   await old.deploy({ web })

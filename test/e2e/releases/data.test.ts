@@ -576,7 +576,11 @@ test('the schedule of the Celery worker that Muster proposes is not data (P38)',
   const { deploy, muster } = application('beat')
   const project = { searchSourceFiles: () => [{ file: 'app.py' }] } as never
   const schedule = findCeleryWorker(project)['worker']?.split(' ').at(-1)
-  const worker = { command: `date +%N >${schedule}.db && exec sleep 600`, restart: { stable: '1s' } }
+  const worker = {
+    command: `date +%N >${schedule}.db && exec sleep 600`,
+    data: true,
+    restart: { stable: '1s' },
+  }
   await deploy({ worker })
   await muster(0, 'backup')
   fleet.commit('beat', 'v2')

@@ -45,8 +45,10 @@ export async function followRareAdvice(blog: Application, wiki: Application): Pr
     env: { PGHOST: '${DB_SERVICE_HOST}', PGPORT: '${DB_SERVICE_PORT}', PGPASSWORD: 'next' },
   })
   await changePassword(till, { POSTGRES_PASSWORD: 'next' }, 'next')
-  for (const password of ['next', MARIADB_ENV.MARIADB_ROOT_PASSWORD])
+  for (const password of ['next', MARIADB_ENV.MARIADB_ROOT_PASSWORD]) {
     await changePassword(blog, { ...MARIADB_ENV, MARIADB_ROOT_PASSWORD: password }, password)
+    await blog.type('backup')
+  }
 
   say('a major upgrade on a bind mount')
   await till.edit({ image: 'postgres:17' })
@@ -69,7 +71,6 @@ async function changePassword(each: Application, env: object, password: string):
   assert.equal(status, 0, output)
   await each.type(`deploy ${ACCEPT}`)
   await each.check()
-  await each.type(`volumes export data ../${each.name}-${password}`)
 }
 
 /** The backup host's copies are damaged (V41). */
