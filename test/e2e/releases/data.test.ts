@@ -1,5 +1,4 @@
 /** Tests what happens to an application's data in deploys, crashes and removals. */
-import { execFileSync } from 'node:child_process'
 import { cpSync, readFileSync, writeFileSync } from 'node:fs'
 import { expect, onTestFinished, test } from 'vitest'
 import { findCeleryWorker } from '../../../src/application/detect/languages.ts'
