@@ -128,11 +128,14 @@ describe.each(FIXTURE_FORMATS)('a host of format %i', format => {
   }, async () => {
     const { manifest, open, offsite } = await upgradeHost(format)
     const expected = (application: string, place: string) =>
-      manifest.resticSnapshots
-        .filter(each => each.application === application && each.location === place)
-        .map(({ id }) => id)
-        .toReversed()
-    const idsOf = (snapshots: readonly { id: string }[]) => snapshots.map(({ id }) => id)
+      idsOf(
+        manifest.resticSnapshots
+          .filter(each => each.application === application && each.location === place)
+          .toReversed(),
+      )
+    // The order is only defined within a volume.
+    const idsOf = (snapshots: readonly { id: string; volume: string }[]) =>
+      snapshots.toSorted((a, b) => a.volume.localeCompare(b.volume)).map(({ id }) => id)
     for (const name of ['wiki', 'shop', 'gone'])
       expect(idsOf(open(name).repository.catalog.snapshots)).toEqual(expected(name, 'local'))
     expect(idsOf(await listSnapshots(open('shop').repository.location, 'shop', signal))).toEqual(
