@@ -159,6 +159,7 @@ const FOR_AGENTS = [
   'GET /v1/rollout',
   'GET /internal/record',
   'GET /internal/backup-file',
+  'POST /internal/backup-file',
   'GET /internal/backups',
   'POST /internal/backups',
   'GET /internal/run',
@@ -188,6 +189,7 @@ test('the Unix socket accepts all requests, except for logins and requests that 
     'GET /internal/address-report',
     'GET /internal/backup-file',
     'POST /internal/address-report',
+    'POST /internal/backup-file',
     'POST /internal/certificates',
     'POST /v1/login',
   ])

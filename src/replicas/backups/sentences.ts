@@ -152,11 +152,12 @@ export const BACKUP_ALERTS: AlertTypes<BackupAlert> = {
     subject: ({ application, service }) => `${application}/${service}`,
     summary: ({ application }) => say`${application} has data outside its volumes`,
     description: ({ application, service, node, paths, backup }) => {
-      const state = {
-        copied: say`They are backed up`,
-        local: say`They are backed up only on that host`,
-        none: say`They have NO BACKUP`,
-      }[backup]
+      const state =
+        backup === 'copied'
+          ? say`They are backed up`
+          : backup === 'local'
+            ? say`They are backed up only on that host`
+            : say`They have NO BACKUP`
       return paths
         ? say`${service} of ${application} on ${node} wrote files such as ${paths} outside its volumes. ${state}, and the next release would start without them`
         : say`${application} wrote files to DATA_DIR on ${node}, but no service on that host has the "data" setting. ${state}, and a restore does not put them back`
