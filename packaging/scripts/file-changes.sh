@@ -38,11 +38,10 @@ without_databases() {
 types_and_paths() { cut -z -d ' ' -f 5-; }
 
 # The kernel only updates the timestamp of a memory-mapped file when a clean page is written to, so flush the dirty
-# pages. Then let the kernel's clock advance, so that the next write gets a new timestamp.
-watch_for_writes() {
-  xargs -0r sync --file-system </work/paths 2>/dev/null || :
-  sleep 0.02
-}
+# pages. Flush twice: a write sets the timestamp, may then wait for the journal, and only afterwards dirties its page. In
+# between, let the kernel's clock advance, so that the next write gets a new timestamp.
+watch_for_writes() { flush && sleep 0.02 && flush; }
+flush() { xargs -0r sync --file-system </work/paths 2>/dev/null || :; }
 
 # Deletes the entries of `files` that /work/kept doesn't list. A directory stays if something in it is listed.
 prune() {
