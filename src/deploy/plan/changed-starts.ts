@@ -27,14 +27,26 @@ export function* planBackupBeforeChange(
   })
   if (changed.length === 0) return
   // A failed backup only stops a deploy that changes a third party's image. A fix or a rollback of the
-  // operator's own code must also work on a full disk.
+  // operator's own code must also work on a full disk. And a database that has already been given its new
+  // password can't be dumped with the old one.
   const isRequired =
-    site.intent.kind === 'deploy' && changed.some(({ users }) => users.some(user => user.isDatabase))
+    site.intent.kind === 'deploy' &&
+    changed.some(
+      ({ name, users }) =>
+        users.some(user => user.isDatabase) &&
+        isDeepStrictEqual(listPasswords(agent.running, name), listPasswords(next, name)),
+    )
   yield { kind: 'back-up', host, volumes: changed.map(({ name }) => name), isRequired }
 }
 
+function listPasswords(release: Release | undefined, volume: string): unknown[] {
+  return listStarts(release, volume).flatMap(({ env }) =>
+    Object.entries(env).filter(([name]) => name.endsWith('_PASSWORD')),
+  )
+}
+
 /** `SOURCE_COMMIT` is ignored, because it changes whenever the code does. */
-function listStarts(release: Release | undefined, volume: string): object[] {
+function listStarts(release: Release | undefined, volume: string): { env: object }[] {
   return Object.values(release?.settings.services ?? {})
     .filter(({ mounts }) => filterWritableMounts(mounts).some(mount => mount.volume === volume))
     .map(({ image, entrypoint, command, env }) => ({

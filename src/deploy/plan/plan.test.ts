@@ -755,6 +755,19 @@ const ROWS: Record<string, Row> = {
     command: db({ engine: 'files', env: { A: 'b' } }),
     steps: 'store a b c, back-up c, switch',
   },
+  "a failed backup doesn't stop the deploy of a password that the database already has": {
+    before: [db({ env: { POSTGRES_PASSWORD: 'old' } })],
+    async change(site) {
+      const isRequired = (env: object) => {
+        const { steps } = site.plan(site.withTokens({ ...db({ env }), ...RESTART }))
+        return steps.flatMap(step => (step.kind === 'back-up' ? step.isRequired : []))
+      }
+      expect(isRequired({ POSTGRES_PASSWORD: 'new' })).toEqual([false])
+      expect(isRequired({ POSTGRES_PASSWORD: 'old', A: 'b' })).toEqual([true])
+    },
+    command: db({ env: { POSTGRES_PASSWORD: 'old' } }),
+    steps: '',
+  },
   'the password from an incomplete first deploy can be changed in the next deploy (V31)': {
     async change(site) {
       const credentials = { POSTGRES_PASSWORD: 'old' }

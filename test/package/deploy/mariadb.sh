@@ -11,6 +11,7 @@ if [ ! -e /var/lib/mysql/set-up ]; then
   mariadbd --user=mysql --bootstrap <<END
 FLUSH PRIVILEGES;
 ALTER USER root@localhost IDENTIFIED BY '${MARIADB_ROOT_PASSWORD:-random $$}';
+GRANT ALL ON *.* TO root@'%' IDENTIFIED BY '${MARIADB_ROOT_PASSWORD:-random $$}' WITH GRANT OPTION;
 CREATE DATABASE ${MARIADB_DATABASE:?};
 GRANT ALL ON $MARIADB_DATABASE.* TO ${MARIADB_USER:?} IDENTIFIED BY '${MARIADB_PASSWORD:?}';
 END
