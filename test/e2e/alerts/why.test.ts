@@ -8,6 +8,7 @@ import { connect } from 'node:net'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { apiRequest, type WhyReport, buildWhyLines } from '../../../src/cluster/api/index.ts'
+import { HOST_CONDITION_REASON } from '../../../src/operator/diagnostics/alerts/host-conditions.ts'
 import { isFault } from '../../../src/base/tools/index.ts'
 import { Machines } from '../../harness/machines.ts'
 import { MUSTER, programPath } from '../../harness/programs.ts'
@@ -59,8 +60,16 @@ async function says(agent: TierAgent, what: string | undefined, sentence: RegExp
   const subject = what === undefined ? {} : { what }
   const asked = async () => {
     const report = await apiRequest(join(agent.directory, 'a.sock'), 'GET /v1/why', subject)
-    // On a busy test machine, the agent rightly reports that its host is short of CPU time.
-    return { ...report, alerts: report.alerts.filter(({ code }) => code !== 'overloaded') }
+    // On a busy test machine, the agent rightly reports that its host is short of CPU time, and lowers
+    // the severity of the alerts that this may explain.
+    const alerts = report.alerts
+      .filter(({ code }) => code !== 'overloaded')
+      .map(alert =>
+        alert.labels.reason === HOST_CONDITION_REASON
+          ? { ...alert, severity: 'warning' as const }
+          : alert,
+      )
+    return { ...report, alerts }
   }
   const fits = (report: WhyReport) =>
     sentence.test(
