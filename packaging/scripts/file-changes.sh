@@ -21,13 +21,15 @@ sorted() { sort -z --buffer-size=32M "$@"; }
 only_races() { ! grep -vE ': (No such file or directory|Not a directory|File removed before we read it|file changed as we read it|File shrank by .*)$' /work/errors >&2; }
 
 # Each entry is: MARK SIZE INODE CTIME TYPE PATH. The mark + is for an entry that changes when a file is merely added,
-# which is a directory, or a file that was just created and is still empty.
+# which is a directory, or a file that was just created and is still empty. The messages about entries that vanished
+# during the listing are kept in LIST.races.
 list() {
   # shellcheck disable=SC2016 # a script for the inner shell
-  xargs -0r sh -c 'find "$@" -ignore_readdir_race ! -type b,c,s \( -type d -o -empty -newerct "1 second ago" \) \
+  xargs -0r sh -c 'find "$@" ! -type b,c,s \( -type d -o -empty -newerct "1 second ago" \) \
     -printf "+ %s %i %C@ %y %p\0" -o ! -type b,c,s -printf "= %s %i %C@ %y %p\0" || [ $? = 1 ]' find \
     </work/paths 2>/work/errors | sorted >"$1"
   only_races
+  mv /work/errors "$1.races"
 }
 
 # Leaves out the SQLite databases, which have their own consistent copies.
@@ -61,6 +63,8 @@ begin)
   ;;
 check)
   cat >/work/databases
+  # An entry that was deleted or renamed during the last listing is missing from it, so no comparison would notice.
+  [ ! -s /work/last.races ] || exec echo changed
   list /work/now
   comm -z -23 /work/last /work/now | sed -z '/^+/d' | without_databases | sed -zn '$s/.*/changed/p'
   ;;
@@ -74,6 +78,7 @@ copy)
   only_races
   cat /work/changed >>/work/copied
   mv /work/now /work/last
+  mv /work/now.races /work/last.races
   ;;
 pack)
   cd /work
