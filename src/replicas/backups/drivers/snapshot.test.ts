@@ -4,7 +4,8 @@
  * @module-tag system
  */
 import { buffer } from 'node:stream/consumers'
-import { describe, expect, test } from 'vitest'
+import { describe, expect, onTestFinished, test } from 'vitest'
+import { PowerDisk } from '../../../../test/harness/power-disk.ts'
 import { folderWith } from '../../../../test/support/folder-with.ts'
 import { idleFiles, startWriter } from '../../../../test/support/live-files.ts'
 import { shellIn, volumesIn } from '../../../../test/support/volume-host.ts'
@@ -123,7 +124,10 @@ describe.for(COPIES)('%s of files that are being written', ([, copy]) => {
   async function copyWhileWriting(step: string, prepare = ':') {
     const root = folderWith({})
     const sh = shellIn(root)
-    sh(`mkdir data; cd data; head -c 20M /dev/urandom >middle; ${prepare}`)
+    // The suite's temporary directory is a tmpfs, which doesn't record a write through mmap.
+    const disk = new PowerDisk(`${root}/data`, `${root}/disk`)
+    onTestFinished(() => disk[Symbol.dispose]())
+    sh(`cd data; head -c 20M /dev/urandom >middle; ${prepare}`)
     const writer = await startWriter(root, `${root}/data`, loop(step))
     const directory = new AppDirectory(`${root}/data`)
     await copy(root, directory, makeDirectory(`${root}/out`), {
