@@ -18,16 +18,17 @@ passwords() {
   env | sed -nE 's/^[A-Z_]*PASSWORD_FILE=//p' | while IFS= read -r file; do cat "$file" && echo; done
 }
 ask() { "$client" -p "$port" --raw "$@" </dev/null | tr -d '\r'; }
+log_in() { export REDISCLI_AUTH="$1"; }
 state() { ask INFO persistence | sed -n "s/^$1://p"; }
 wait_for_save() { while [ "$(state rdb_bgsave_in_progress)" = 1 ]; do sleep 0.1; done; }
 
 line=$(cat)
 port=$({ values_of port && echo "${REDIS_PORT_NUMBER:-6379}"; } | grep -xE '[1-9][0-9]*' | head -n 1)
 password=$(passwords | while IFS= read -r each; do
-  [ "$(REDISCLI_AUTH=$each && export REDISCLI_AUTH && ask PING 2>/dev/null)" != PONG ] || { printf '=%s' "$each" && break; }
+  [ "$(log_in "$each" && ask PING 2>/dev/null)" != PONG ] || { printf '=%s' "$each" && break; }
 done)
 [ -n "$password" ] || { echo "the server doesn't answer on port $port, or its password isn't in its command, environment or configuration file" >&2 && exit 1; }
-[ "$password" = = ] || export REDISCLI_AUTH="${password#=}"
+[ "$password" = = ] || log_in "${password#=}"
 
 # With an append-only file, the writes are already in a file. With neither that nor a `save` setting, the server is a
 # cache, and a dump would bring old entries back at its next start.
