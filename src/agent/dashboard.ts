@@ -163,7 +163,7 @@ export class Dashboard {
     const { api, dashboard } = this.#config
     const isForTraefik = role === 'traefik' && api.traefik !== undefined
     const problems = balancing === undefined && !isForTraefik ? [notBalancerText(serf)] : []
-    let dashboardAddress = resolveListenAddress(this.#config)
+    let dashboardAddress = resolveDashboardAddress(this.#config)
     const failure = await this.#listen()
     if (dashboardAddress !== undefined && failure !== undefined) {
       const cause = `The dashboard cannot listen on ${formatAddress(dashboardAddress)}: ${describeListenFailure(failure, dashboardAddress)}.`
@@ -205,7 +205,7 @@ export class Dashboard {
    * @returns the error if listening failed.
    */
   #listen(): Promise<Error | undefined> {
-    const address = resolveListenAddress(this.#config)
+    const address = resolveDashboardAddress(this.#config)
     const open = () =>
       address &&
       this.#api.listen(address).then(
@@ -221,7 +221,7 @@ export class Dashboard {
  * Returns the address on which the dashboard listens, or undefined if it has none or the address is the
  * same as `api.listen`.
  */
-function resolveListenAddress({
+export function resolveDashboardAddress({
   balancer,
   dashboard: { listen },
   api,

@@ -16,7 +16,7 @@ import {
 import { manageConfiguration, watchConfiguration } from './components/configuration.ts'
 import type { AgentDeps } from './components/context.ts'
 import { startDiagnostics } from './components/diagnostics.ts'
-import { prepareFirewall, startFirewallUpdates } from './components/firewall.ts'
+import { announcePorts, prepareFirewall, startFirewallUpdates } from './components/firewall.ts'
 import { compactHeapInLargeCluster } from './drivers/compact-heap.ts'
 import {
   announceHostConditions,
@@ -86,6 +86,7 @@ export async function startAgent(config: AgentConfig, deps: AgentDeps): Promise<
   const firewall = await prepareFirewall(host)
   const supervisor = await superviseServices(host, eventLogWriter, shipping, firewall)
   const tags = createTags(host, supervisor)
+  announcePorts(firewall, tags)
   const conditions = announceHostConditions(host, supervisor, tags)
   const containers = await discoverLabeledContainers(host, tags)
 

@@ -75,3 +75,9 @@ export { type UnsetVariable, withSecrets } from './release/secrets.ts'
 export { listUnservedDirectories, HASHED_ASSET_PATTERN } from './release/servers.ts'
 export { chooseReleasePartForProcesses, listSitePaths } from './release/sites.ts'
 export { findCurrentVolumes, withCurrentVolumes } from './release/current-volumes.ts'
+export {
+  needsPassword,
+  type Withdrawal,
+  withCurrentSecrets,
+  withoutWithdrawnSecrets,
+} from './release/secret-values.ts'

@@ -69,8 +69,12 @@ export interface AgentConfig extends CompleteSettings {
   readonly warnings: readonly string[]
   /** The releases whose settings were merged into this configuration, keyed by application. */
   readonly releaseSets: ReleaseSets
+  /** The applications whose release is from before Muster isolated applications. */
+  readonly unisolated: readonly string[]
   /** The secret values in the releases of `releaseSets`. */
   readonly secrets: readonly string[]
+  /** The secret values that `notify` may contain. */
+  readonly notifySecrets: readonly string[]
   /** The paths of the configuration files, in the order in which they were read. */
   readonly files: readonly string[]
   /** The contents of `files` and of each `env_file`, by path. */
@@ -98,8 +102,10 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
   const {
     releaseSets,
     leftOut,
+    unisolated,
     applications,
     secrets,
+    notifySecrets,
     sources: releases,
   } = readReleaseSets(operatorSettings, input.releaseSets)
   const sources = [...releases, directories, ...operatorSources]
@@ -152,7 +158,9 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
       ...applications.get(spec.replicaOf ?? spec.name),
     })),
     releaseSets,
+    unisolated,
     secrets,
+    notifySecrets,
     mainService,
     warnings,
     files,

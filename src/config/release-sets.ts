@@ -30,8 +30,11 @@ interface LoadedReleaseSets {
   readonly releaseSets: ReleaseSets
   /** The applications that are deployed on this host, but aren't in `releaseSets`. */
   readonly leftOut: readonly string[]
+  /** The applications whose release is from before Muster isolated applications. */
+  readonly unisolated: readonly string[]
   readonly sources: readonly SettingsSource[]
   readonly secrets: readonly string[]
+  readonly notifySecrets: readonly string[]
   /** Maps the name of each service to its application, and to its writable layer if it is a process. */
   readonly applications: ReadonlyMap<string, ApplicationFields>
 }
@@ -54,6 +57,8 @@ export function readReleaseSets(
   const sources: SettingsSource[] = []
   const applications = new Map<string, ApplicationFields>()
   const secrets: string[] = []
+  const unisolated: string[] = []
+  const notifySecrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   const publicIps = readPublicIps(stateDir)?.ips
   const deployed = listReadableApplications(stateDir)
@@ -84,8 +89,11 @@ export function readReleaseSets(
         problems.push(...findDomainConflicts(claimant, other).map(problem => ({ ...problem, where })))
       claimants.push(claimant)
       secrets.push(...read.secrets)
+      // A release of format 3 doesn't say which of its secrets are in `notify`. A short one may be there by chance.
+      notifySecrets.push(...(read.notifySecrets ?? read.secrets.filter(({ length }) => length >= 8)))
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       releaseSets[name] = releaseSet
+      if (!read.isIsolated) unisolated.push(name)
       for (const [serviceName, service] of released)
         applications.set(serviceName, {
           application: name,
@@ -103,7 +111,7 @@ export function readReleaseSets(
     }
   }
   const leftOut = deployed.filter(name => !Object.hasOwn(releaseSets, name))
-  return { releaseSets, leftOut, sources, secrets, applications }
+  return { releaseSets, leftOut, unisolated, sources, secrets, notifySecrets, applications }
 }
 
 /**
@@ -122,12 +130,16 @@ const releaseSetCache = new WeakMap<
 /** Reads the settings and secrets of one application's release set. */
 function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet) {
   const secrets: string[] = []
+  // A release is isolated as soon as it is tried, so that the canary check sees the effect.
+  const newest = releaseSet.tried?.release ?? releaseSet.complete
+  let isIsolated = true
   const whole = computeReleaseSetSettings(releaseSet, id => {
     const release = readRelease(stateDir, name, id)
     secrets.push(...(release.origin?.secrets ?? []))
+    if (id === newest && release.origin) isIsolated = release.origin.isIsolated === true
     return release
   })
-  return { ...splitReleaseOnlySettings(whole), secrets }
+  return { ...splitReleaseOnlySettings(whole), secrets, isIsolated }
 }
 
 /**

@@ -5,7 +5,7 @@
  */
 export { Deployment } from './drivers/deployment.ts'
 export { createDockerReader } from './drivers/docker.ts'
-export { executeIntent, type Outcome, RolledBackError } from './drivers/execute.ts'
+export { executeIntent, type Outcome, CleanupError, RolledBackError } from './drivers/execute.ts'
 export { inspectApplication, surveyCluster } from './drivers/inspect.ts'
 export { checkExportPath, checkImportPath } from './drivers/local-archives.ts'
 export { Session } from './drivers/session.ts'

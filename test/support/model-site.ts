@@ -3,7 +3,12 @@
  * real host, and each step can be made to fail.
  */
 import { createHash } from 'node:crypto'
-import { readApplication, withSecrets } from '../../src/application/index.ts'
+import {
+  type HostSpec,
+  readApplication,
+  withoutWithdrawnSecrets,
+  withSecrets,
+} from '../../src/application/index.ts'
 import { assert } from '../../src/base/tools/index.ts'
 import {
   executeIntent,
@@ -17,7 +22,7 @@ import {
 import { type Facts, type HostFacts, labelsOf, type Source } from '../../src/deploy/plan/facts.ts'
 import { listApplicationsToCopy } from '../../src/deploy/plan/neighbors.ts'
 import { chooseHostsToProbe } from '../../src/deploy/plan/network.ts'
-import { isRunningBalancer } from '../../src/deploy/plan/balancers.ts'
+import { listFormerHosts } from '../../src/deploy/plan/former-hosts.ts'
 import { findSecrets, mayReceiveSecret, type Request } from '../../src/deploy/plan/secrets.ts'
 import { predictJoinedAgent } from '../../src/deploy/plan/setup.ts'
 import { buildSite } from '../../src/deploy/plan/site.ts'
@@ -83,6 +88,7 @@ interface Session {
   readonly built: string[]
   readonly receivers: Map<ModelHost, Receiver>
   intent: Intent
+  facts?: Partial<Facts>
 }
 
 /** The state that one `muster receive` process keeps in memory. */
@@ -260,7 +266,7 @@ export class ModelSite {
   async run(command: ModelCommand = {}): Promise<Outcome> {
     const session = this.#sessionFor(this.#intentOf(this.withTokens(command)))
     const { outcome } = await executeIntent(session.intent, {
-      observe: async intent => this.#factsOf(Object.assign(session, { intent })),
+      observe: async intent => (session.facts = this.#factsOf(Object.assign(session, { intent }))),
       run: async steps => steps.map(step => this.#runStep(step, session))[0],
       note() {},
       ignoreInterrupt() {},
@@ -320,6 +326,7 @@ export class ModelSite {
       salt: key.toString('hex'),
       balancerKey: key.toString('base64'),
       backupSeed: key.toString('hex'),
+      clusterKey: key.toString('base64'),
     }
   }
 
@@ -372,27 +379,26 @@ export class ModelSite {
     } as Intent
   }
 
-  #factsOf({ intent, fresh, built, receivers }: Session): Facts {
+  #factsOf({ intent, fresh, built, receivers, facts: { former = [] } = {} }: Session): Facts {
     const wanted = intent.application.hosts.filter(
       ({ destination }) => !intent.skipped.includes(destination),
     )
     const down = wanted.filter(({ destination }) => this.host(destination).isDown)
-    const hosts = wanted
-      .filter(spec => !down.includes(spec))
-      .map(spec => {
-        const host = this.host(spec.destination)
-        const { label, system, muster } = host
-        const agent = this.reportOf(label, intent.application.name, receivers.get(host))
-        // Parsing with the schema also ensures that none of the planner's placeholders passes for a
-        // fact.
-        return {
-          ...spec,
-          label,
-          system,
-          muster: muster && { ...muster, network: Survey.shape.network.parse(muster.network), agent },
-          publicIps: system.ips,
-        }
-      })
+    const survey = (spec: HostSpec) => {
+      const host = this.host(spec.destination)
+      const { label, system, muster } = host
+      const agent = this.reportOf(label, intent.application.name, receivers.get(host))
+      // Parsing with the schema also ensures that none of the planner's placeholders passes for a fact.
+      const network = muster && Survey.shape.network.parse(muster.network)
+      return {
+        ...spec,
+        label,
+        system,
+        muster: muster && network && { ...muster, network, agent },
+        publicIps: system.ips,
+      }
+    }
+    const hosts = wanted.filter(spec => !down.includes(spec)).map(survey)
     const failures = down.map(({ destination: host }) => ({
       host,
       problem: 'timed out',
@@ -401,6 +407,7 @@ export class ModelSite {
     const facts = {
       hosts,
       failures,
+      former,
       muster: MUSTER,
       fresh,
       built,
@@ -416,6 +423,11 @@ export class ModelSite {
       Object.fromEntries(some.map(host => [host.label, read(host)]))
     return structuredClone({
       ...facts,
+      former: listFormerHosts(site).map(each =>
+        this.hosts.some(({ label, isDown }) => label === each.label && !isDown)
+          ? { ...each, found: survey({ destination: each.label }) }
+          : { ...each, problem: 'timed out' },
+      ),
       ways: byHost(dialed, ({ system }) => ({
         ip: system.ips[0] ?? '',
         from: from?.system.ips[0] ?? '',
@@ -491,8 +503,14 @@ export class ModelSite {
         const release = own.stored.get(own.complete[0]?.release ?? '')
         return release?.origin ? summarizeApplication(other, release) : []
       }),
+      withApplication: [...this.#members].flatMap(([node, agent]) =>
+        this.hosts.some(each => each.muster?.agent === agent && each.application(name).complete[0])
+          ? node
+          : [],
+      ),
       members: [...this.#members].map(([node, agent]) => ({
-        ...agent,
+        ip: agent.ip,
+        isBalancer: agent.isBalancer,
         name: node,
         status: isAlive(agent) ? 'alive' : 'failed',
       })),
@@ -508,6 +526,9 @@ export class ModelSite {
     if (step.kind === 'stage' || step.kind === 'stage-stopped') return this.#stage(step, session)
     if (step.kind === 'stop' || step.kind === 'swap' || step.kind === 'switch')
       return this.#switch(step, session)
+    if (step.kind === 'forget-members') return step.nodes.forEach(node => this.#members.delete(node))
+    if (step.kind === 'new-key')
+      return step.hosts.forEach(label => (this.#reach(label).agent.clusterKey = step.input))
     const host = this.#reach(step.host)
     switch (step.kind) {
       case 'install':
@@ -527,6 +548,30 @@ export class ModelSite {
           publicKey: this.#fresh().balancerKey,
           port: 51_820,
         })
+      case 'withdraw': {
+        const { stored, complete } = host.application(name)
+        for (const [id, release] of stored) {
+          const isRunning = id === complete[0]?.release
+          stored.set(
+            id,
+            withoutWithdrawnSecrets(release, isRunning ? { ...step.input, services: [] } : step.input),
+          )
+        }
+        return void (step.input.everything && host.application(name).trees.splice(0))
+      }
+      case 'second-copy':
+        return void this.backUp(step.host, name, step.volume)
+      case 'retire':
+        Object.assign(host.application(name), {
+          complete: [],
+          stored: new Map(),
+          trees: [],
+          databases: undefined,
+        })
+        if (!step.stopsAgent) return
+        host.system.has.splice(host.system.has.indexOf('configuration'), 1)
+        return void (host.muster = { ...MUSTER, network: { ips: host.system.ips, routes: [] } })
+      case 'drop-peers':
       case 'tunnel':
         return void (host.survey.network.tunnel = step.input)
       case 'renew-join':
@@ -544,6 +589,16 @@ export class ModelSite {
         return this.#join(host, step.input)
       case 'copy':
         assert(step.input, 'the copy has no input')
+        for (const secret of findSecrets('store', step.input.delivery))
+          assert(
+            mayReceiveSecret(
+              buildSite(intent, session.facts as Facts),
+              step.host,
+              secret,
+              step.application,
+            ),
+            `${step.host} gets the secrets of ${secret}`,
+          )
         this.#store(step.host, step.application, step.input.delivery, [])
         return step.input.offer && this.#complete(step.host, step.application, step.input.offer)
       case 'take-site':
@@ -587,14 +642,10 @@ export class ModelSite {
    * Refuses the same secrets as `callHost`, so that every test also checks that the planner only sends
    * secrets to hosts that may receive them.
    */
-  #send({ intent }: Session, label: string, ...request: Request): void {
-    const { muster, lie } = this.host(label)
-    const hasBalancerKey = lie.isBalancer ?? isRunningBalancer({ muster })
+  #send({ intent, facts }: Session, label: string, ...request: Request): void {
+    const site = buildSite(intent, facts as Facts)
     for (const secret of findSecrets(...request))
-      assert(
-        mayReceiveSecret(intent, label, secret, hasBalancerKey),
-        `${label} gets the secrets of ${secret}`,
-      )
+      assert(mayReceiveSecret(site, label, secret), `${label} gets the secrets of ${secret}`)
   }
 
   #deliver(session: Session, label: string, delivery: ReleaseUpload): void {
@@ -614,8 +665,10 @@ export class ModelSite {
       const own = this.#reach(label).application(name)
       own.fence = own.complete[0]?.number
     }
-    for (const transfer of step.kind === 'stage' ? step.input.early : step.transfers)
+    for (const transfer of step.kind === 'stage' ? step.input.early : step.transfers) {
+      this.#send(session, transfer.to, 'beginWrite', { volume: transfer.volume, format: 'tar' })
       this.#receiverOn(session, transfer.to).contents.set(transfer.volume, this.#read(name, transfer))
+    }
     for (const { to } of step.transfers) this.#receiverOn(session, to).verified.push(step.input.id)
   }
 

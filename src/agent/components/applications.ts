@@ -2,7 +2,7 @@ import { formatAddress, isLoopback, isPrivate } from '../../base/tools/index.ts'
 import type { AccessRecord } from '../../balancer/haproxy/index.ts'
 import { toMemberName } from '../../balancer/pool/index.ts'
 import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
-import { getCompletedDeployNumber } from '../../cluster/tags/index.ts'
+import { getCompletedDeployNumber, recordOf } from '../../cluster/tags/index.ts'
 import { findRoutes } from '../../operator/diagnostics/index.ts'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import type { Backups } from '../../replicas/backups/index.ts'
@@ -10,8 +10,10 @@ import { aggregateVisits } from '../../replicas/rollout/index.ts'
 import type { PoolTraffic } from '../../replicas/rollout/responses.ts'
 import type { ServiceContext } from '../../replicas/applications/responses.ts'
 import { DockerClient } from '../../base/docker/index.ts'
+import { writeKeyringFile } from '../../gossip/serf/index.ts'
 import type { Firewall } from '../../host/firewall/index.ts'
 import {
+  ensureNetwork,
   readCgroupParent,
   mergeEnvVariables,
   toVolumeUser,
@@ -96,6 +98,19 @@ export function startReleaseActivation(
           .members()
           .filter(member => getCompletedDeployNumber(member, application) !== undefined)
           .map(({ name }) => name),
+        applicationsByMember: Object.fromEntries(
+          serf
+            .members()
+            .map(member => [
+              member.name,
+              [...recordOf(member).deploys.keys()].filter(name =>
+                applications.hasServicesInCluster(name),
+              ),
+            ]),
+        ),
+        hasOwnSettings:
+          configuring.active.services.some(spec => spec.application === undefined) ||
+          configuring.active.balancer?.writtenSettings?.some(([key, pool]) => key === 'pools' && pool),
         hasFailoverHook: balancing && balancing.settings().failover.hook !== null,
         stateDir: config.state_dir,
         dockerSocket: config.docker.socket,
@@ -147,8 +162,20 @@ export function startReleaseActivation(
       }),
       'GET /internal/own-usage': ({ application }) => usage.read(application),
       'POST /internal/firewall': () => firewall.update().then(() => ({})),
+      'POST /internal/forget': ({ application }) => applications.forget(application).then(() => ({})),
+      'POST /internal/cluster-key': async ({ body: { phase, key: text } }) => {
+        const path = config.cluster.keyring
+        if (keyring === undefined || path === undefined)
+          throw new NotFoundError('this cluster has no key')
+        const key = Buffer.from(text, 'base64')
+        keyring.install(key)
+        if (phase !== 'install') keyring.use(key)
+        for (const old of phase === 'only' ? keyring.keys.slice(1) : []) keyring.remove(old)
+        await writeKeyringFile(path, keyring)
+        return {}
+      },
       'POST /internal/lease': request => applications.handleLeaseRequest(request),
-      'GET /internal/service-context': ({ service }) => buildServiceContext(node, service),
+      'GET /internal/service-context': ({ service }) => buildServiceContext(node, service, firewall),
       ...(balancing && createCanaryHandlers(node, balancing)),
     },
     alerts: () => applications.alerts(),
@@ -247,6 +274,7 @@ function keepRequestsOfCurrentServers(
 async function buildServiceContext(
   { node, config, supervisor }: NewNode,
   service: string,
+  firewall: Firewall,
 ): Promise<ServiceContext> {
   const spec = supervisor.configuredServices('configuration').find(({ name }) => name === service)
   if (spec === undefined) throw new NotFoundError(`${node} has no service ${service}`)
@@ -258,7 +286,10 @@ async function buildServiceContext(
   const { mounts, volumes: own } = toVolumeUser(spec, dockerSocket)
   for (const { volume } of mounts) await own?.open(volume)
   const env = mergeEnvVariables(spec)
-  const slice = await readCgroupParent(spec, new DockerClient(dockerSocket))
+  const docker = new DockerClient(dockerSocket)
+  const slice = await readCgroupParent(spec, docker)
+  for (const network of networks ?? []) await ensureNetwork(docker, network)
+  await firewall.update()
   const noNewPrivileges = spec.no_new_privileges
   return {
     application,
@@ -267,6 +298,7 @@ async function buildServiceContext(
     user,
     cwd,
     writableLayer,
+    hostPaths: spec.host_paths,
     env,
     image,
     entrypoint,

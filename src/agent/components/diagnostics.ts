@@ -103,7 +103,16 @@ function startFallbackNotifier(node: NodeContext, sources: Sources, config: () =
   node.scope.run(async signal => {
     if (!(await poll(async () => command(), { pauseMs: 1_000, clock: node.clock, signal }))) return
     const { runFallbackNotifier: standIn } = await loadStandIn()
-    await standIn({ ...node, sources, command, secrets: () => config().secrets }, signal)
+    await standIn(
+      {
+        ...node,
+        sources,
+        command,
+        secrets: () => config().secrets,
+        commandSecrets: () => config().notifySecrets,
+      },
+      signal,
+    )
   })
 }
 

@@ -32,7 +32,14 @@ async function hostWithNewKey() {
     async runAgent(seconds: number, othersAt: (second: number) => object[]) {
       await using scope = new Scope()
       let second = 0
-      const config = { stateDir, runDir: stateDir, forgetAfterMs: 86_400_000, feedsTraefik: false }
+      const config = {
+        stateDir,
+        runDir: stateDir,
+        forgetAfterMs: 86_400_000,
+        feedsTraefik: false,
+        dockerSocket: '',
+        toPeerPort: Number,
+      }
       const firewall = await Firewall.open(config, { enabled: false, allow: [] }, host as never)
       firewall.sources.members = () => othersAt(second) as never
       scope.run(signal => firewall.watch(signal))

@@ -271,6 +271,8 @@ export interface ApplicationSpec extends Omit<z.output<typeof head>, 'hosts'> {
    * static sites. Those sites are then served from the full `app` part.
    */
   readonly lacksSitePart?: boolean
+  /** True for a release without `Origin.isIsolated`. */
+  readonly lacksIsolation?: boolean
   /**
    * The sections of `muster.yaml` that the agent's configuration also has (except `services`), as the
    * user wrote them.

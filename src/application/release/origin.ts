@@ -49,6 +49,7 @@ export function createReleaseOrigin(application: ApplicationSpec, salt: string, 
     salt,
     code,
     commit,
+    isIsolated: true,
     packages,
     downloads,
     trees: {},
@@ -63,7 +64,7 @@ export function createReleaseOrigin(application: ApplicationSpec, salt: string, 
  * `muster.yaml`.
  */
 export function recreateApplication(
-  { packages, downloads, sections, services, commit, fileSalt, trees }: Origin,
+  { packages, downloads, sections, services, commit, fileSalt, trees, isIsolated }: Origin,
   current: ApplicationSpec,
 ): ApplicationSpec {
   const all = current.hosts.map(({ destination }) => destination)
@@ -79,6 +80,7 @@ export function recreateApplication(
     sections,
     services: placed,
     fileSalt,
+    lacksIsolation: !isIsolated,
     lacksSitePart: !('site' in trees),
   }
 }
@@ -91,7 +93,7 @@ export function recreateApplication(
  */
 export function restrictOriginToHost(
   origin: Origin,
-  { destination, isBalancer }: PlacedHost,
+  { destination, isBalancer }: Pick<PlacedHost, 'destination' | 'isBalancer'>,
   entrusted: readonly string[] = [],
 ): Origin {
   const services = origin.services.map(service => {
@@ -99,10 +101,14 @@ export function restrictOriginToHost(
     if (runsHere || entrusted.includes(service.name)) return service
     // For a service that runs elsewhere, keep only the settings that determine its pool and the address
     // at which other services reach it.
-    const { pool, port, ports, scale } = service.written.settings
+    const { pool, port, ports, scale, shared_with } = service.written.settings
     return {
       ...service,
-      written: { ...service.written, secrets: undefined, settings: { pool, port, ports, scale } },
+      written: {
+        ...service.written,
+        secrets: undefined,
+        settings: { pool, port, ports, scale, shared_with },
+      },
     }
   })
   const restricted = { ...(isBalancer ? origin : withoutBalancerSections(origin)), services }
@@ -116,7 +122,7 @@ export function restrictOriginToHost(
   return { ...restricted, secrets }
 }
 
-function withoutBalancerSections(origin: Origin): Origin {
+export function withoutBalancerSections(origin: Origin): Origin {
   const sections = Object.entries(origin.sections).filter(([key]) => !BALANCER_SECTIONS.includes(key))
   // Also remove the digest of the load balancer's secret files, because a short password could be
   // guessed from it.

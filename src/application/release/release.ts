@@ -62,6 +62,7 @@ export interface BuildCommand {
   readonly cwd: string
   readonly env: Record<string, string>
   readonly cloudMetadata?: true | undefined
+  readonly hostPaths?: string[] | undefined
   /**
    * The first line of the error message if the command fails. The default message quotes the command.
    */
@@ -249,7 +250,11 @@ function computeLayerId(
   files: string,
   processes: readonly { readonly settings: ReleasedService }[],
 ): string {
-  const relevant = processes.map(({ settings }) => ({ ...settings, scale: undefined }))
+  const relevant = processes.map(({ settings }) => ({
+    ...settings,
+    scale: undefined,
+    shared_with: undefined,
+  }))
   return createHash('sha256')
     .update(JSON.stringify([files, relevant]))
     .digest('hex')
@@ -269,9 +274,17 @@ export function listBuildCommands(application: ApplicationSpec, stateDir: string
       cwd = '',
       env,
       cloud_metadata: cloudMetadata,
+      host_paths: paths = [],
     } = buildServiceSettings({ ...application, commit: undefined }, service, stateDir, part => part)
+    const hostPaths = paths.length > 0 ? [paths].flat() : undefined
     if (!commands.has(`${cwd} ${command}`))
-      commands.set(`${cwd} ${command}`, { command, cwd, env: pairs.parse(env) ?? {}, cloudMetadata })
+      commands.set(`${cwd} ${command}`, {
+        command,
+        cwd,
+        env: pairs.parse(env) ?? {},
+        cloudMetadata,
+        hostPaths,
+      })
   }
   return [...commands.values()]
 }
@@ -378,6 +391,7 @@ function buildServiceSettings(
       cwd: '.',
       user: applicationUserName(application.name),
       ...(pool !== undefined && { port: 'auto' }),
+      ...(!application.lacksIsolation && { host_paths: [] }),
     }
     return resolved({ ...defaults, ...common, env }, `${paths.current}/app`)
   }
@@ -397,7 +411,7 @@ function buildServiceSettings(
   const image = toImageName(application.name, tree) ?? written.image
   const lists = {
     volumes: volumes.length > 0 ? volumes : undefined,
-    networks: written.networks ? own(written.networks) : chooseDefaultNetworks(application),
+    networks: written.networks?.length ? own(written.networks) : chooseDefaultNetworks(application),
   }
   return resolved(
     { ...common, image, ...lists },
@@ -430,12 +444,16 @@ function prefixUnlessPath(application: string, name: string): string {
 
 /**
  * Returns the networks of a container that has no `networks` setting. As in Compose, containers find
- * each other by name on the `default` network. Docker can only create a limited number of networks, so
- * an application only gets this network if it has a container without a pool, such as a database.
+ * each other by name on the `default` network. The firewall recognizes an application's containers by
+ * their networks.
  */
-function chooseDefaultNetworks({ name, services }: ApplicationSpec): string[] | undefined {
+function chooseDefaultNetworks({
+  name,
+  services,
+  lacksIsolation,
+}: ApplicationSpec): string[] | undefined {
   const hasInner = services.some(service => isContainer(service) && findPoolName(service) === undefined)
-  return hasInner ? [toFullName(name, 'default')] : undefined
+  return lacksIsolation && !hasInner ? undefined : [toFullName(name, 'default')]
 }
 
 /**

@@ -178,9 +178,13 @@ export function withSecrets(
     // Escape the `NOTIFY_*` environment variables so that they aren't substituted here, because the
     // agent sets them for each notification.
     const escaped = sections['notify'].replaceAll(/\$+(?=\{?NOTIFY_)/g, () => '$$')
+    const used: string[] = []
     sections['notify'] = substituteVariables(escaped, ['notify'], variables, reportSecret, value =>
-      secrets.push(value),
+      used.push(value),
     )
+    secrets.push(...used)
+    // The agent takes these values out of the command again before it runs it.
+    if (used.length > 0) sections['notify_secrets'] = used
   }
   const { repository, password, env } = application.backup
   const backup = {

@@ -110,6 +110,8 @@ export {
   hideKnownSecrets,
   isSecretSetting,
   mayContainSecret,
+  hasSecretName,
+  moveSecretsToEnvironment,
   withoutSecrets,
 } from './secrets.ts'
 export { sumOf } from './sum-of.ts'

@@ -105,6 +105,37 @@ export function isSecretSetting(path: string): boolean {
   return SECRET_SETTING.test(path)
 }
 
+const SECRET_NAME = new RegExp(SECRET_WORDS, 'i')
+
+/** Returns true if the name of an environment variable suggests that its value is secret. */
+export function hasSecretName(name: string): boolean {
+  return SECRET_NAME.test(name)
+}
+
+/**
+ * Replaces the secrets in a shell command with references to environment variables, so that the shell
+ * doesn't interpret them, and they don't appear in the list of processes.
+ */
+export function moveSecretsToEnvironment(line: string, secrets: readonly string[]) {
+  const values = secrets.filter(Boolean).toSorted((a, b) => b.length - a.length)
+  const env: Record<string, string> = {}
+  const tokens = new RegExp([...values.map(RegExp.escape), `["'\\\\]`].join('|'), 'g')
+  let quote = ''
+  let escapedAt = -1
+  const command = line.replace(tokens, (token, at: number) => {
+    if (values.includes(token)) {
+      const name = `NOTIFY_SECRET_${values.indexOf(token)}`
+      env[name] = token
+      return quote === "'" ? `'"\${${name}}"'` : `\${${name}}`
+    }
+    if (at === escapedAt) return token
+    if (token === '\\') escapedAt = quote === "'" ? -1 : at + 1
+    else if (quote === '' || quote === token) quote = quote === '' ? token : ''
+    return token
+  })
+  return { command, env }
+}
+
 /** Hides the secrets in the old and the new value of a setting. An undefined value stays undefined. */
 export function hideSecretsInChange<
   T extends { readonly path: string; readonly from?: unknown; readonly to?: unknown },

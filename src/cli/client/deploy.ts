@@ -21,6 +21,7 @@ import {
   type Restore,
   type Step,
   stepText,
+  CleanupError,
   RolledBackError,
   withoutInput,
 } from '../../deploy/index.ts'
@@ -344,7 +345,9 @@ function printFailure(
   terminal.say(
     (failure instanceof RolledBackError
       ? 'The previous release was started again.'
-      : describeStateAfterStop(steps, terminal)) +
+      : failure instanceof CleanupError
+        ? 'The hosts have switched, but the cleanup is not finished. Run this command again.'
+        : describeStateAfterStop(steps, terminal)) +
       (isLostConnection(failure) ? ' Run this command again to continue where it stopped.' : ''),
   )
   if (terminal.logPath !== undefined && steps.length > 0)

@@ -88,7 +88,7 @@ async function runProgramLocally(
 }
 
 function buildProcessInvocation(
-  { application, user, cwd, writableLayer, env, noNewPrivileges }: ServiceContext,
+  { application, user, cwd, writableLayer, env, noNewPrivileges, hostPaths }: ServiceContext,
   program: readonly string[],
   hasTerminal: boolean,
 ) {
@@ -102,6 +102,7 @@ function buildProcessInvocation(
       writableLayer,
       env,
       no_new_privileges: noNewPrivileges,
+      host_paths: hostPaths && [...hostPaths],
     }),
     { oomScore: OOM_SCORES.build },
   )

@@ -97,6 +97,8 @@ const SECTIONS = {
    * `rank` makes the call, and failed calls raise its rank.
    */
   calls: z.object({ rank: count(1e9), isCalling: flag }),
+  /** The applications that may connect to each of the host's ports (see `host/firewall/access.ts`). */
+  ports: z.string().max(4_096),
   /** The conditions that currently apply to the host, keyed by `HostCondition`. */
   conditions: z.literal(true),
   /**

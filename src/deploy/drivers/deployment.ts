@@ -6,15 +6,15 @@ import { join } from 'node:path'
 import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { assert, joinNames, messageOf } from '../../base/tools/index.ts'
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
-import { isRunningBalancer } from '../plan/balancers.ts'
 import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
 import { mayReceiveSecret, type Secret } from '../plan/secrets.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
+import { buildSite, listRemovedHostIps, type Site } from '../plan/site.ts'
 import { rolloutText } from '../plan/step-text.ts'
 import { transferText } from '../plan/transfer.ts'
 import type { SiteAccess, Step, StepOf, Stop, Transfer } from '../plan/steps.ts'
 import { runWithBuildProgress } from './build-progress.ts'
-import type { Outcome, DeployDriver } from './execute.ts'
+import { CleanupError, type Outcome, type DeployDriver } from './execute.ts'
 import {
   reconfigureAgent,
   connectTunnels,
@@ -23,6 +23,7 @@ import {
   joinCluster,
 } from './install.ts'
 import { createInitialFacts, observe } from './observe.ts'
+import { makeSecondCopy, runRemovalSteps } from './removals.ts'
 import { withRuntimes } from './runtimes.ts'
 import { Session } from './session.ts'
 import { collectSource, openProject } from './source.ts'
@@ -46,6 +47,7 @@ const RELEASE_STEP_KINDS: readonly Step['kind'][] = [
   'store',
   'backups',
   'back-up',
+  'second-copy',
   'stage',
   'stop',
   'stage-stopped',
@@ -69,7 +71,7 @@ export class Deployment implements DeployDriver, Disposable {
   #connections: Map<string, Connection | Error> | undefined
   /** True if this command is continuing without one of the application's hosts. */
   #isMissingHost = false
-  #intent: Intent | undefined
+  #site: Site | undefined
   #facts = createInitialFacts()
   #buildInfo = { commit: '', subject: '', user: '' }
 
@@ -85,7 +87,7 @@ export class Deployment implements DeployDriver, Disposable {
       signal,
       directory: this.#session.directory,
       connectionTo,
-      mayReceive: (host, secret) => this.#mayHostReceiveSecret(this.#intent, host, secret),
+      mayReceive: (host, secret) => this.#mayReceive(host, secret),
     }
     this.#pace = pace
     this.#trees = new Trees(this.#work)
@@ -117,7 +119,8 @@ export class Deployment implements DeployDriver, Disposable {
 
   async observe(intent: Intent): Promise<Facts> {
     this.#work.output.progress('asking the hosts')
-    this.#intent = intent
+    // Observing can already send the credentials of `backup.repository`.
+    this.#site = buildSite(intent, this.#facts)
     if (intent.kind === 'deploy')
       this.#buildInfo = {
         commit: intent.source.commit,
@@ -135,13 +138,16 @@ export class Deployment implements DeployDriver, Disposable {
       intent,
       { ...this.#facts, hosts, built: [...this.#trees.built] },
       this.#work,
+      label => this.#connectToFormerHost(label, wanted),
     )
+    this.#site = buildSite(intent, this.#facts)
+    this.#isMissingHost ||= listRemovedHostIps(this.#site).length > 0
     return this.#facts
   }
 
   note(note: Note): void {
     this.notes.push(note)
-    if (note.code === 'hosts-skipped' || note.code === 'hosts-dropped') this.#isMissingHost = true
+    if (note.code === 'hosts-skipped') this.#isMissingHost = true
     this.#work.output.remark(note)
   }
 
@@ -164,7 +170,8 @@ export class Deployment implements DeployDriver, Disposable {
     const stepsOfKind = <Kind extends Step['kind']>(...kinds: Kind[]) =>
       steps.filter((step): step is StepOf<Kind> => kinds.some(kind => kind === step.kind))
     const holders = Object.fromEntries(filterMembers(hosts).map(({ label, agent }) => [label, agent]))
-    await installOnHosts(stepsOfKind('install'), hosts, work)
+    const formerHosts = this.#facts.former.flatMap(({ found }) => found ?? [])
+    await installOnHosts(stepsOfKind('install'), [...hosts, ...formerHosts], work)
     await runOnEachHost(stepsOfKind('tunnel-key'), step => installWireGuard(step, work))
     await connectTunnels(stepsOfKind('tunnel'), hosts, work)
     // These steps restart the host's agent with a handover. Run them on one host at a time, so that at
@@ -203,6 +210,11 @@ export class Deployment implements DeployDriver, Disposable {
         `warning: could not take a snapshot of the other copy, so it is kept as an unused volume: ${messageOf(failure)}`,
       ),
     )
+    await runRemovalSteps(steps, work).catch((cause: unknown) => {
+      throw new CleanupError(messageOf(cause), { cause })
+    })
+    for (const step of stepsOfKind('second-copy'))
+      await runOnEachHost([step], () => makeSecondCopy(step, holders[step.host]?.ip, work))
     await runOnEachHost(stepsOfKind('back-up'), step => backUpBeforeChange(step, work))
     for (const step of stepsOfKind('stage')) await stageBeforeStop(step, work)
     for (const step of stepsOfKind('stop')) await this.#stopApplication(step)
@@ -243,11 +255,26 @@ export class Deployment implements DeployDriver, Disposable {
     this.#session[Symbol.dispose]()
   }
 
-  #mayHostReceiveSecret(intent: Intent | undefined, host: string, secret: Secret): boolean {
-    const hasBalancerKey = this.#facts.hosts.some(
-      each => each.label === host && isRunningBalancer(each),
-    )
-    return intent !== undefined && mayReceiveSecret(intent, host, secret, hasBalancerKey)
+  /**
+   * Connects to a host that is no longer in `muster.yaml`. Only its label is recorded, so this tries the
+   * users of the other hosts, and then the default user.
+   */
+  async #connectToFormerHost(label: string, destinations: readonly string[]): Promise<void> {
+    if (this.#connections?.has(label) !== false) return
+    const scheme = /^[^:]+:\d+$|\]:\d+$/.test(label) ? 'ssh://' : ''
+    const users = destinations.map(each => /^(?:ssh:\/\/)?([^@]*@)/.exec(each)?.[1] ?? '')
+    let result: Connection | Error = new Error('this is not a host name')
+    for (const user of /^[\w[][\w.:[\]-]*$/.test(label) ? new Set([...users, '']) : []) {
+      result = await this.#session
+        .connect(scheme + user + label, false)
+        .catch((failure: unknown) => failure as Error)
+      if (!(result instanceof Error && /Permission denied/.test(result.message))) break
+    }
+    this.#connections.set(label, result)
+  }
+
+  #mayReceive(host: string, secret: Secret, application?: string): boolean {
+    return this.#site !== undefined && mayReceiveSecret(this.#site, host, secret, application)
   }
 
   /**
@@ -310,14 +337,10 @@ export class Deployment implements DeployDriver, Disposable {
    */
   async #copyOtherApplication({ host, application, input }: StepOf<'copy'>): Promise<void> {
     const { hosts, neighbors } = this.#facts
-    // To decide which secrets the host may receive, use the rules for a rollback. The rules for a
-    // deploy rely on `muster.yaml`, which doesn't describe the other application. As in a rollback, the
-    // secrets come from the other hosts.
-    const intent = this.#intent && ({ ...this.#intent, kind: 'rollback', to: undefined } as const)
     const work: CommandContext = {
       ...this.#work,
       application,
-      mayReceive: (to, secret) => this.#mayHostReceiveSecret(intent, to, secret),
+      mayReceive: (to, secret) => this.#mayReceive(to, secret, application),
     }
     assert(input !== undefined, 'a copy comes after the set-up')
     const { packages, delivery, offer } = input

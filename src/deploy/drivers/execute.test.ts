@@ -50,7 +50,7 @@ async function prepare(
   site.ran.length = 0
   const commands: Partial<Record<typeof event, ModelCommand>> = {
     next: { file, version: 2 },
-    loss: { file: { services, hosts: others } },
+    loss: { file: { services, hosts: others }, accepts: ['hosts-removed'] },
     'new balancer': { file: { services, balancers: [victim] } },
     rollback: { file, kind: 'rollback', to: 'c1' },
     clean: { file, isClean: true },

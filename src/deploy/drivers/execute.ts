@@ -42,6 +42,9 @@ export interface DeployDriver {
  */
 export class RolledBackError extends Error {}
 
+/** Thrown when a step fails after the hosts have switched to the new release. */
+export class CleanupError extends Error {}
+
 type Result = { outcome: Outcome; goal: Goal }
 
 /**

@@ -18,6 +18,7 @@ import {
 } from '../plan/backups.ts'
 import { findDivergedCopies } from '../plan/diverged.ts'
 import { type Facts, type HostFacts, type Intent, ipsOf, isPublic, labelsOf } from '../plan/facts.ts'
+import { listDomainsOfFormerHosts, listFormerHosts } from '../plan/former-hosts.ts'
 import { listLanguagesToQuery } from '../plan/languages.ts'
 import { listApplicationsToCopy } from '../plan/neighbors.ts'
 import { chooseHostsToProbe } from '../plan/network.ts'
@@ -38,11 +39,13 @@ export function createInitialFacts(): Facts {
   return {
     hosts: [],
     failures: [],
+    former: [],
     muster: { version: VERSION, digest: computeBuildDigest() },
     fresh: {
       salt: randomBytes(32).toString('hex'),
       balancerKey: generateKey(),
       backupSeed: generateKey(),
+      clusterKey: generateKey(),
     },
     built: [],
     ways: {},
@@ -58,7 +61,12 @@ export function createInitialFacts(): Facts {
  *   private network test (`ways`) are reused instead of being read again.
  * @throws Error if a host responds to the survey but then becomes unreachable.
  */
-export async function observe(intent: Intent, before: Facts, work: CommandContext): Promise<Facts> {
+export async function observe(
+  intent: Intent,
+  before: Facts,
+  work: CommandContext,
+  connect: (formerHost: string) => Promise<void>,
+): Promise<Facts> {
   const wanted = intent.application.hosts.map(spec => ({
     ...spec,
     label: toHostLabel(spec.destination),
@@ -95,14 +103,33 @@ export async function observe(intent: Intent, before: Facts, work: CommandContex
       (await mapSequentially(intent.skipped, host => readSkippedHostVolumes(host, site, work)))
     return { ...facts, lastWrites, offsite, skipped }
   }
-  if (intent.kind !== 'deploy') return { ...facts, lastWrites }
+  if (intent.kind === 'rollback') return { ...facts, lastWrites }
+  const former = await Promise.all(
+    listFormerHosts(site).map(async host => {
+      const { label } = host
+      try {
+        await connect(label)
+        return {
+          ...host,
+          found: await surveyHost({ destination: label, label }, undefined, intent, work),
+        }
+      } catch (failure) {
+        return { ...host, problem: messageOf(failure) }
+      }
+    }),
+  )
+  if (intent.kind === 'remove') return { ...facts, lastWrites, former }
+  const domains = [
+    ...listDomainsToResolve(site),
+    ...listDomainsOfFormerHosts({ ...site, facts: { ...facts, former } }),
+  ]
   const [ways, dns, neighbors, runningCommit] = await Promise.all([
     probePrivateNetwork(site, work),
-    mapSequentially(listDomainsToResolve(site), resolveDomain),
+    mapSequentially([...new Set(domains)], resolveDomain),
     mapSequentially(listApplicationsToCopy(site), name => surveyOtherApplication(name, site, work)),
     compareCommitWithHead(findActiveDeploy(site.members)?.commit),
   ])
-  return { ...facts, lastWrites, offsite, ways, dns, neighbors, runningCommit }
+  return { ...facts, lastWrites, former, offsite, ways, dns, neighbors, runningCommit }
 }
 
 async function readLastWriteTimes(

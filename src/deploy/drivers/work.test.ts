@@ -6,6 +6,9 @@ import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
 import { readApplication } from '../../application/index.ts'
 import { mayReceiveSecret, type Request } from '../plan/secrets.ts'
+import { buildSite } from '../plan/site.ts'
+import type { Intent } from '../plan/facts.ts'
+import { createInitialFacts } from './observe.ts'
 import { callHost, type HostCallContext } from './work.ts'
 
 const FILE = {
@@ -28,7 +31,11 @@ async function sendToAll(kind: 'deploy' | 'restore', ...[name, request]: Request
   const caller = {
     connectionTo: (host: string) => ({ call: async () => void reached.push(host) }),
     mayReceive: (host, secret) =>
-      mayReceiveSecret({ kind, application, skipped: [] }, host, secret, false),
+      mayReceiveSecret(
+        buildSite({ kind, application, skipped: [] } as unknown as Intent, createInitialFacts()),
+        host,
+        secret,
+      ),
   } satisfies Pick<HostCallContext, 'mayReceive'> & Record<string, unknown>
   for (const host of FILE.hosts)
     await callHost(caller as unknown as HostCallContext, host, name, request).catch(

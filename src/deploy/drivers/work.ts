@@ -56,7 +56,7 @@ export async function callHost<Name extends Operation>(
   for (const secret of findSecrets(...([name, request] as Request)))
     if (!mayReceive(host, secret))
       throw new Error(
-        `muster.yaml doesn't allow this host to receive the secrets of ${secret}, so they were not sent`,
+        `muster.yaml doesn't allow this host to receive the ${secret.startsWith('the volume ') ? 'contents' : 'secrets'} of ${secret}, so they were not sent`,
       )
   const onLine = (line: string) => output.say(line, host)
   return await connectionTo(host).call(application, name, request, { signal, onLine, ...options })

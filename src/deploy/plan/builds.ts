@@ -85,7 +85,13 @@ export function* planBuilds(site: Site, intent: DeployIntent): RuleResults<Targe
     ...Object.values(source.secretDigests),
     ...Object.entries(origin.downloads ?? {}),
   ]
-  const name = saltedHash(salt, [origin.code, origin.packages, origin.sections, digests])
+  const name = saltedHash(salt, [
+    origin.code,
+    origin.packages,
+    origin.sections,
+    digests,
+    origin.isIsolated,
+  ])
   return buildTarget(site, releaseNameOf(name), source, origin, volumes)
 }
 

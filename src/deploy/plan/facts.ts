@@ -103,13 +103,20 @@ export interface Facts {
   readonly hosts: readonly HostFacts[]
   /** The hosts that couldn't be inspected, not counting skipped hosts. */
   readonly failures: readonly { host: string; problem: string; isInvalid: boolean }[]
+  /** The hosts from `listFormerHosts`, as far as they could be inspected. */
+  readonly former: readonly FormerHost[]
   /** The version of Muster on the user's machine. */
   readonly muster: { readonly version: string; readonly digest: string }
   /**
    * Newly generated random values, in case the plan needs them. The planner is pure, so it can't
    * generate them itself.
    */
-  readonly fresh: { readonly salt: string; readonly balancerKey: string; readonly backupSeed: string }
+  readonly fresh: {
+    readonly salt: string
+    readonly balancerKey: string
+    readonly backupSeed: string
+    readonly clusterKey: string
+  }
   /** The names of the trees that this command has built. */
   readonly built: readonly string[]
   /**
@@ -152,6 +159,17 @@ export interface HostFacts extends HostSpec {
    * address.
    */
   readonly publicIps: readonly string[]
+}
+
+/** A member of the cluster that has the application, but is no longer in `muster.yaml`. */
+export interface FormerHost {
+  readonly label: string
+  readonly ip: string
+  readonly node: string
+  readonly isAlive: boolean
+  readonly found?: HostFacts | undefined
+  /** The reason why `found` is missing. */
+  readonly problem?: string | undefined
 }
 
 /** A host on which the agent is running. */

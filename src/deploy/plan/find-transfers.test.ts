@@ -293,7 +293,6 @@ test.for<[string, ModelCommand[]]>([
       { ...db(), kind: 'rollback' },
     ],
   ],
-  ['after a removal', [{ ...db(), kind: 'remove' }]],
 ])(
   'a restore %s runs the release and database image that the hosts have, whatever muster.yaml and Git say (V27)',
   async ([, before]) => {
@@ -655,7 +654,10 @@ test('a move copies the volume again if the application has run since the first 
   const site = await deployed()
   const move = db({ hosts: 'c' })
   // The salt is fixed, so that all of these runs count as rounds of the same command.
-  site.others = { ...site.others, fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '' } }
+  site.others = {
+    ...site.others,
+    fresh: { salt: 'f'.repeat(64), balancerKey: '', backupSeed: '', clusterKey: '' },
+  }
   const moveUntilStopped = async () => {
     site.beforeStep = ({ kind }) => {
       if (kind === 'stop') site.stepsLeft = 0

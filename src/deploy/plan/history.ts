@@ -173,8 +173,17 @@ export class History {
       ({ name, isTrusted, host }) => name === this.#running && (isTrusted || host === target.host),
     )
     const services: Origin['services'] = []
-    for (const service of origin.services) {
-      const running = today?.origin.services.find(({ name }) => name === service.name)
+    for (const earlier of origin.services) {
+      const running = today?.origin.services.find(({ name }) => name === earlier.name)
+      const substitute =
+        this.#wasWithdrawn(target, earlier) &&
+        today &&
+        running &&
+        this.findServiceSettings(today, running)
+      if (substitute) yield { code: 'settings-kept', service: earlier.name }
+      const service = substitute
+        ? { ...earlier, written: substitute, digest: hashService(origin.salt, substitute) }
+        : earlier
       // A service that had volumes goes where its data is: to the hosts of the volumes that it uses now
       // or, if there are none, to the past release's hosts. Other services stay where they run now.
       const follows = today && running && !service.hasVolumes
@@ -261,6 +270,36 @@ export class History {
     return own.some(({ written }) =>
       digests.some(({ salt, digest }) => hashService(salt, written) === digest),
     )
+  }
+
+  /** Returns true if a service's settings are incomplete everywhere, because its secrets were taken back. */
+  #wasWithdrawn(past: PastRelease, service: Origin['services'][number]): boolean {
+    const copies = this.#members.flatMap(({ agent }) =>
+      agent.releases.filter((_, index) =>
+        agent.application.complete[index]?.release.startsWith(past.name),
+      ),
+    )
+    return (
+      !this.findServiceSettings(past, service) &&
+      copies.some(copy => copy?.lacks?.includes(service.name))
+    )
+  }
+
+  /**
+   * Returns the hosts on which the load balancers last saw a service, by their current labels. If there is
+   * no load balancer, the hosts' own records have to do.
+   */
+  listConfirmedHosts(name: string): string[] {
+    const hasTrusted = this.releases.some(({ isTrusted }) => isTrusted)
+    for (const past of [this.running ?? [], this.releases].flat()) {
+      const service = past.origin.services.find(each => each.name === name)
+      if (service === undefined || (hasTrusted && !past.isTrusted)) continue
+      return (
+        this.#toCurrentLabels(past, service.hosts) ??
+        this.#application.hosts.map(({ destination }) => toHostLabel(destination))
+      )
+    }
+    return []
   }
 
   /**

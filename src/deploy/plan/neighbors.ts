@@ -3,7 +3,7 @@
  * load balancer. The releases are relayed from host to host through the user's machine, so their
  * repositories aren't needed. A problem with a neighbor never stops this deploy.
  */
-import { recreateApplication } from '../../application/index.ts'
+import { recreateApplication, restrictOriginToHost } from '../../application/index.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
 import { listAffectedDatabases } from '../../replicas/applications/index.ts'
 import type { ApplicationSummary } from '../protocol/survey.ts'
@@ -194,6 +194,15 @@ function buildReleaseCopy(
   const lacks = [...omitted, ...(hasMoved ? [`the new address of ${label}`] : [])]
   const release = {
     ...whole,
+    // A new load balancer isn't one of the application's hosts, so it can't be a backup host either.
+    ...(!Object.hasOwn(past.ips, label) &&
+      whole.origin && {
+        origin: restrictOriginToHost(whole.origin, {
+          destination: label,
+          isBalancer: agent.isBalancer,
+        }),
+        standbyTrees: undefined,
+      }),
     hosts: past.ips,
     balancers: past.balancers,
     ...(lacks.length > 0 && { lacks }),

@@ -147,11 +147,14 @@ const ROWS: Record<string, Row> = {
     notes: [],
     says: 'web: changed (the build)',
   },
-  'removing an application does not build anything': { command: { kind: 'remove' }, steps: ALL },
+  'removing an application does not build anything': {
+    command: { kind: 'remove' },
+    steps: `${ALL}, withdraw a b c`,
+  },
   'removing an application lists its database among the removed services': {
     before: [db()],
     command: { ...db(), kind: 'remove' },
-    steps: ALL,
+    steps: `${ALL}, withdraw a b c`,
     says: 'this deploy removes web, db',
   },
   'a clean start stops the services only after the release is stored': {
@@ -360,7 +363,7 @@ const ROWS: Record<string, Row> = {
   },
   'the operator can move the load balancers by reordering the hosts and confirming': {
     command: { ...file({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') },
-    steps: 'install c, promote c, store c b a, backups c b a, switch, demote a',
+    steps: 'install c, promote c, store c b a, backups c b a, switch, demote a, withdraw a',
   },
   'a host that remains a load balancer for another application does not need a second confirmation': {
     before: [{}, { ...blog({ hosts: ['c', 'b', 'a'] }), ...accept('balancers-change') }],
@@ -373,7 +376,7 @@ const ROWS: Record<string, Row> = {
   },
   'a load balancer that no application lists is demoted to an ordinary host': {
     command: ONE_BALANCER,
-    steps: `${ALL}, demote b`,
+    steps: `${ALL}, demote b, withdraw b`,
   },
   'a load balancer is not demoted while DNS resolves to it': {
     change: dnsTo('10.0.5.2'),
@@ -431,7 +434,7 @@ const ROWS: Record<string, Row> = {
     change: lose('a'),
     command: file({ hosts: ['b', 'c'] }),
     steps: 'install b c, renew-join b c, promote b c, store b c, backups b c, switch',
-    notes: ['neighbour-without-routes', 'hosts-dropped'],
+    notes: ['neighbour-without-routes', 'secrets-left a'],
   },
   'a failover hook does not move the traffic of an application whose routes are lost': {
     before: [ONE_BALANCER, blog({ balancers: ['a'] })],
@@ -442,8 +445,8 @@ const ROWS: Record<string, Row> = {
   'removing a lost host from muster.yaml also removes it from the tunnel': {
     networks: PUBLIC,
     change: lose('c'),
-    command: file({ hosts: ['a', 'b'] }),
-    steps: 'tunnel a b, store a b, switch',
+    command: { ...file({ hosts: ['a', 'b'] }), ...accept('hosts-removed') },
+    steps: 'tunnel a b, store a b, switch, new-key, forget-members',
   },
 
   // A reinstalled host
@@ -575,7 +578,7 @@ const ROWS: Record<string, Row> = {
   'muster.yaml can move the load balancer role to an ordinary host': {
     before: [ONE_BALANCER],
     command: file({ balancers: ['b'] }),
-    steps: `install b, promote b, ${ALL}, demote a`,
+    steps: `install b, promote b, ${ALL}, demote a, withdraw a`,
   },
   'a new load balancer does not accept the balancer key from a host later in the list': {
     before: [file({ hosts: ['c'] })],
@@ -806,7 +809,7 @@ const ROWS: Record<string, Row> = {
     before: [db({}, { balancers: ['a'] })],
     change: lose('a'),
     command: db({ hosts: undefined }, { hosts: ['b', 'c'] }),
-    refusals: ['volume-left', 'database-restarts'],
+    refusals: ['volume-left', 'database-restarts', 'hosts-removed'],
   },
   'a service that moves to another host takes its data with it': {
     before: [web({ data: true })],
@@ -1026,18 +1029,10 @@ const ROWS: Record<string, Row> = {
     command: { ...web({ data: true, hosts: 'a' }), ...accept('volume-moves') },
     says: 'copy the volume DATA_DIR from b to a',
   },
-  'a rollback after a removal does not start a database at its previous path': {
-    before: [
-      db(),
-      {
-        ...db({ volumes: ['data:/other'] }),
-        ...V2,
-        ...accept('database-restarts', 'volume-remounted'),
-      },
-      { kind: 'remove' },
-    ],
+  'a rollback after a removal is refused, because the hosts no longer have the secrets (S66)': {
+    before: [db(), { kind: 'remove' }],
     command: { ...ROLLBACK, to: 'c1' },
-    refusals: ['volume-remounted'],
+    refusals: ['was-removed'],
   },
   'a changed PGDATA blocks the deploy': {
     before: [db()],
@@ -1122,7 +1117,7 @@ const ROWS: Record<string, Row> = {
   'a rollback is refused if the only host of a service has been removed': {
     before: [
       file({ services: { web: WEB, jobs: { command: 'work', hosts: 'c' } } }),
-      file({ hosts: ['a', 'b'] }),
+      { ...file({ hosts: ['a', 'b'] }), ...accept('hosts-removed') },
     ],
     command: { ...ROLLBACK, ...file({ hosts: ['a', 'b'] }) },
     refusals: ['release-lacks-service'],

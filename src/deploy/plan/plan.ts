@@ -1,10 +1,13 @@
 /** The planner that deploys, restores, rollbacks and removals all share. It does no I/O. */
+import { EMPTY_RELEASE } from '../../replicas/applications/schema.ts'
 import { checkAddresses } from './addresses.ts'
 import { planBuilds } from './builds.ts'
 import { chooseBetweenDivergedCopies } from './diverged.ts'
 import { checkAccessRuleBypass, checkServedFiles } from './exposure.ts'
 import type { DeployIntent, Facts, Intent } from './facts.ts'
+import { planHostRemovals } from './former-hosts.ts'
 import { checkHosts, planProtocolUpgrades } from './hosts.ts'
+import { checkIsolationBegins } from './isolation.ts'
 import { planLanguages } from './languages.ts'
 import { planOtherApplications } from './neighbors.ts'
 import { planPublicIps } from './public-ips.ts'
@@ -34,6 +37,7 @@ import {
 import { findActiveDeploy } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './find-transfers.ts'
+import { planWithdrawals } from './withdrawals.ts'
 
 /** The kinds of steps whose results are needed as input for later steps. */
 const NEEDED_LATER: readonly Step['kind'][] = [
@@ -117,12 +121,20 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   if (volumes === undefined) return undefined
   const site = { ...observedSite, volumes }
   if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
+  if (intent.kind !== 'remove' && findActiveDeploy(site.members)?.release === EMPTY_RELEASE) {
+    yield { code: 'was-removed' }
+    return
+  }
   if (intent.kind === 'restore') return yield* planRestore(site, intent)
   if (findActiveDeploy(site.members) === undefined) {
     yield { code: 'not-deployed' }
     return
   }
-  if (intent.kind === 'remove') return yield* planRelease(site, emptyTarget())
+  if (intent.kind === 'remove') {
+    yield* planHostRemovals(site)
+    yield* planWithdrawals(site)
+    return yield* planRelease(site, emptyTarget())
+  }
   const { target, transfers = [] } = (yield* planRollback(site, intent.to)) ?? {}
   return target && (yield* planRelease({ ...site, transfers }, target))
 }
@@ -134,6 +146,7 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
   yield* checkAccessRuleBypass(site.application)
+  yield* checkIsolationBegins(site)
   yield* checkRoles(site)
   // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }
@@ -141,6 +154,11 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal
   yield* planOtherApplications(ready)
   const moving = { ...ready, transfers: yield* findTransfers(ready) }
   const goal = yield* planRelease(moving, yield* planBuilds(moving, intent))
-  yield* planDemotions(site)
+  const demotions = [...planDemotions(site)]
+  yield* demotions
+  yield* planWithdrawals(
+    site,
+    demotions.flatMap(each => (!('code' in each) && each.kind === 'demote' ? each.host : [])),
+  )
   return goal
 }

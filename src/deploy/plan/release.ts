@@ -12,6 +12,7 @@ import { planBackupBeforeChange } from './changed-starts.ts'
 import { listReleaseChanges } from './changes.ts'
 import { isConsentGiven, computeConsentToken } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
+import { planHostRemovals } from './former-hosts.ts'
 import { listSiteDomains } from './roles.ts'
 import { listRemovedHostIps, listHostsWithRoles, type Site } from './site.ts'
 import { listSnapshotsToPin } from './snapshots.ts'
@@ -63,7 +64,10 @@ export function* planRelease(site: Site, target: Target): RuleResults<Goal> {
   }
   const services = listRemovedServices(site, target, removed)
   if (services.length > 0 && !target.onlyLoads) yield { code: 'services-removed', services }
-  if (intent.kind === 'deploy') yield* planBackups(site, target.volumes)
+  if (intent.kind === 'deploy') {
+    yield* planBackups(site, target.volumes)
+    yield* planHostRemovals(site)
+  }
   if (intent.kind !== 'remove')
     for (const snapshot of findWrittenFilesOfLostHosts(site))
       yield { code: 'written-files-saved', snapshot }
@@ -229,7 +233,8 @@ function* checkAbsentHosts(
   for (const { name: volume, host: on } of volumes)
     if (intent.skipped.includes(on)) yield { code: 'data-host-skipped', volume, on }
   const ips = listRemovedHostIps(site)
-  if (ips.length > 0) yield { code: 'hosts-dropped', ips }
+  if (ips.length > 0 && (intent.kind === 'rollback' || intent.kind === 'restore'))
+    yield { code: 'hosts-dropped', ips }
 }
 
 /**

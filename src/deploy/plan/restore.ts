@@ -17,7 +17,7 @@ import { listMissingPackages, planInstall } from './hosts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { planRelease } from './release.ts'
 import { findRollbackTrees } from './rollback.ts'
-import { chooseBackupHost } from './secrets.ts'
+import { chooseBackupHost, listEntitledHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults, Goal, Transfer } from './steps.ts'
 import { buildTarget } from './targets.ts'
@@ -105,21 +105,16 @@ function withRunningDatabases(
 }
 
 /**
- * Maps each lost host to the host that takes over its services, which must already have those services'
- * settings. Returns undefined if no host qualifies.
+ * Maps each lost host to the host that takes over its services, which must be entitled to
+ * those services' settings, and already have them. Returns undefined if no host qualifies.
  */
 function* chooseReplacementHosts(
-  {
-    application,
-    members,
-    history,
-    intent,
-    volumes,
-  }: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
+  site: Pick<Site, 'intent' | 'application' | 'members' | 'history' | 'volumes'>,
   past: PastRelease,
   current: readonly KnownVolume[],
   { from }: Restore,
 ): RuleResults<Map<string, string> | undefined> {
+  const { application, members, history, intent, volumes } = site
   const standbys = new Map<string, string>()
   const isAbsent = (host: string) => !labelsOf(members).includes(host)
   const isLost = (host: string) =>
@@ -130,7 +125,11 @@ function* chooseReplacementHosts(
       users.some(user => user.service === name),
     )
     const candidates = members.filter(member =>
-      services.every(({ name }) => history.hostHasServiceSettings(member, name)),
+      services.every(
+        ({ name }) =>
+          listEntitledHosts(site, name).includes(member.label) &&
+          history.hostHasServiceSettings(member, name),
+      ),
     )
     const standby =
       candidates.find(({ label }) => label === chooseBackupHost(application, host)) ?? candidates[0]

@@ -2,6 +2,7 @@
 import {
   recreateApplication,
   type ApplicationSpec,
+  withCurrentSecrets,
   withCurrentVolumes,
 } from '../../application/index.ts'
 import { toShortName } from '../../cluster/tags/tags.ts'
@@ -39,8 +40,9 @@ export function* planRollback(
   // Use only the volume records that a load balancer confirms, so that a compromised host can't choose
   // what another host mounts.
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
-  const origin = past && (yield* history.resolveCurrentOrigin(past, today))
-  if (past === undefined || origin === undefined) return undefined
+  const earlier = past && (yield* history.resolveCurrentOrigin(past, today))
+  if (past === undefined || earlier === undefined) return undefined
+  const origin = yield* keepCurrentSecrets(site, earlier)
   const written = recreateApplication(origin, site.application)
   const application = withCurrentVolumes(written, today)
   const trees = yield* findRollbackTrees(site, past, origin, application)
@@ -67,6 +69,24 @@ export function* planRollback(
 }
 
 /**
+ * An earlier secret may have leaked, or the database may no longer accept it. Only the restart of a
+ * release that a failed command has stopped is exact.
+ */
+function* keepCurrentSecrets({ history, intent }: Site, earlier: Origin): RuleResults<Origin> {
+  const current = history.running ?? history.releases[0]
+  if (current === undefined || (intent.kind === 'rollback' && intent.isRecovery)) return earlier
+  const services = current.origin.services.flatMap(service => {
+    const written = history.findServiceSettings(current, service)
+    return written ? { ...service, written } : []
+  })
+  const secrets = history.collectSecrets(current)
+  const { origin, kept, built } = withCurrentSecrets(earlier, { ...current.origin, services, secrets })
+  if (kept.length > 0) yield { code: 'secrets-kept', names: kept }
+  if (built.length > 0) yield { code: 'secrets-built-in', names: built }
+  return origin
+}
+
+/**
  * Returns the trees that the current hosts need to run an earlier release. Yields a finding for each
  * tree that no host has.
  */
@@ -85,10 +105,7 @@ export function* findRollbackTrees(
   return trees
 }
 
-/**
- * Reports the settings that a rollback would revert, because it could make a private site public or
- * bring back a leaked secret.
- */
+/** Reports the settings that a rollback would revert, because it could make a private site public. */
 function* checkRevertedSettings(
   { members, intent }: Pick<Site, 'intent' | 'members'>,
   { id, partOf }: Target,

@@ -1,7 +1,7 @@
 /**
- * Decides which hosts receive which of an application's secrets. The decision depends only on
- * `muster.yaml` and the command line, so a host can't obtain a secret by reporting false information
- * (docs/decisions/0080). Hosts are identified by their labels.
+ * Decides which hosts receive which of an application's secrets and data. The decision depends only on
+ * `muster.yaml`, the command line and the load balancers' records of earlier deploys, so a host can't obtain
+ * anything by reporting false information (docs/decisions/0080). Hosts are identified by their labels.
  */
 import {
   type ApplicationSpec,
@@ -14,13 +14,18 @@ import { isDatabase, listVolumeUses } from '../../replicas/applications/index.ts
 import { isBackedUp } from '../../replicas/backups/index.ts'
 import type { Release } from '../../replicas/applications/schema.ts'
 import type { Operation, RequestFor } from '../protocol/operations.ts'
-import { listDesiredBalancers } from './balancers.ts'
-import type { Intent } from './facts.ts'
+import { isRunningBalancer, listDesiredBalancers } from './balancers.ts'
+import type { Site } from './site.ts'
 
 type Service = ApplicationSpec['services'][number]
 
 /** A group of secrets that a host gets either completely or not at all. */
-export type Secret = `the service ${string}` | 'the build' | 'backup.repository' | 'the load balancers'
+export type Secret =
+  | `the service ${string}`
+  | `the volume ${string}`
+  | 'the build'
+  | 'backup.repository'
+  | 'the load balancers'
 
 /**
  * A tuple of an operation's name and its request, so that checking the name narrows the type of the
@@ -29,29 +34,66 @@ export type Secret = `the service ${string}` | 'the build' | 'backup.repository'
 export type Request = { [Name in Operation]: [Name, RequestFor<Name>] }[Operation]
 
 /**
- * Returns true if a host may receive a secret. A rollback, restore or removal sends no new secrets from
- * the user's machine. It only passes on the services' secrets that are already stored on the hosts.
- * @param hasBalancerKey true if `checkBalancerClaims` accepted the host as a load balancer. Such a host
- *   always receives the load balancers' secrets. It already has the TLS keys, and it would answer this
- *   application's requests with errors if it didn't get the application's routes.
+ * Returns true if a host may receive a secret or a volume's contents.
+ * @param application the name of the application that they belong to. Another application's release is
+ *   only copied to the hosts that a load balancer lists for it.
  */
 export function mayReceiveSecret(
-  { kind, application, skipped }: Pick<Intent, 'kind' | 'application' | 'skipped'>,
+  site: Pick<Site, 'intent' | 'hosts' | 'members' | 'history' | 'volumes'>,
   host: string,
   secret: Secret,
-  hasBalancerKey: boolean,
+  application = site.intent.application.name,
 ): boolean {
+  const { kind, application: file, skipped } = site.intent
+  const isOwn = application === file.name
+  // `checkBalancerClaims` has verified a running load balancer. It already has the TLS keys, and it would
+  // answer the application's requests with errors if it didn't get the routes.
   if (secret === 'the load balancers')
     return (
-      hasBalancerKey ||
-      (kind === 'deploy' && listDesiredBalancers(application).map(toHostLabel).includes(host))
+      site.hosts.some(each => each.label === host && isRunningBalancer(each)) ||
+      (kind === 'deploy' && isOwn && listDesiredBalancers(file).map(toHostLabel).includes(host))
     )
-  if (kind !== 'deploy') return secret.startsWith('the service ')
-  if (secret === 'the build') return listBuildHosts(application, skipped).includes(host)
-  if (secret === 'backup.repository') return listHostsWithOffsiteCredentials(application).includes(host)
-  return withBackupHosts(application).services.some(
-    ({ name, hosts }) => secret === `the service ${name}` && hosts.map(toHostLabel).includes(host),
-  )
+  if (!isOwn) {
+    const ip = site.members.find(({ label }) => label === host)?.agent.ip ?? ''
+    const records = site.members.flatMap(({ agent }) => (agent.isBalancer ? agent.applications : []))
+    return (
+      secret.startsWith('the service ') &&
+      records.some(
+        ({ name, hosts }) =>
+          name === application && (Object.hasOwn(hosts, host) || Object.values(hosts).includes(ip)),
+      )
+    )
+  }
+  if (secret === 'the build') return kind === 'deploy' && listBuildHosts(file, skipped).includes(host)
+  if (secret === 'backup.repository')
+    return kind === 'deploy' && listHostsWithOffsiteCredentials(file).includes(host)
+  const name = secret.replace(/^the \w+ /, '')
+  if (secret.startsWith('the service ')) return listEntitledHosts(site, name).includes(host)
+  const known =
+    kind === 'deploy' ? [] : site.volumes.flatMap(each => (each.name === name ? each.users : []))
+  const users = [
+    ...file.services.flatMap(service =>
+      listVolumeUses([service]).some(use => use.name === name) ? service.name : [],
+    ),
+    ...known.map(({ service }) => service),
+  ]
+  return users.some(service => listEntitledHosts(site, service).includes(host))
+}
+
+/**
+ * Lists the hosts that may have a service's secrets. A rollback or a restore must also work with a file
+ * that was edited since the last deploy, so it may use the hosts that that deploy chose.
+ */
+export function listEntitledHosts(
+  { intent: { kind, application }, history, volumes }: Pick<Site, 'intent' | 'history' | 'volumes'>,
+  service: string,
+): string[] {
+  const inFile = withBackupHosts(application).services.find(({ name }) => name === service)?.hosts ?? []
+  const confirmed = kind === 'deploy' ? [] : history.listConfirmedHosts(service)
+  const [only = '', ...others] = confirmed
+  const hasData = others.length === 0 && volumes.some(({ host }) => host === only)
+  const standby = hasData ? chooseBackupHost(application, only) : undefined
+  return [inFile.map(toHostLabel), confirmed, standby ?? []].flat()
 }
 
 /** Lists the secrets that a request contains. */
@@ -62,6 +104,8 @@ export function findSecrets(...[name, request]: Request): Secret[] {
       return findReleaseSecrets(request.release)
     case 'build':
       return ifAny('the build', request.commands.length > 0)
+    case 'beginWrite':
+      return [`the volume ${request.volume}`]
     case 'setBackups':
       return ifAny('backup.repository', request.settings.offsite)
     case 'listOffsite':

@@ -9,6 +9,7 @@ import { UNENCRYPTED_TRAFFIC_WARNING } from '../../init/sentences.ts'
 import { formatYamlList } from '../../replicas/applications/index.ts'
 import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
+import { ACCESS_NOTES, ACCESS_REFUSALS } from './access-sentences.ts'
 import { DATA_NOTES, DATA_REFUSALS, restoreHostHint } from './data-sentences.ts'
 
 /** The values that every message can use in addition to its own fields. */
@@ -166,9 +167,12 @@ const REFUSALS = {
     `${releaseText(left)} was rolled back, and this deploy would bring it back. Commit a fix first, or revert that commit\nIf that release did not cause the problem: ${shell`muster deploy --force`}${fileOption}`,
 
   ...DATA_REFUSALS,
+  ...ACCESS_REFUSALS,
 
   // A rollback or a removal
   'not-deployed': (_fields: object, { application }) => `${application} is not deployed on these hosts`,
+  'was-removed': (_fields: object, { application, fileOption }) =>
+    `${application} was removed, and the hosts no longer have its secrets. To start it again: muster deploy${fileOption}`,
   'no-such-release': ({
     wanted,
     known,
@@ -249,6 +253,7 @@ const NOTES = {
   'services-removed': ({ services }: { services: Names }) =>
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
+  ...ACCESS_NOTES,
   'in-clear': ({ hosts }: { hosts: Names }) =>
     `note: the other hosts reach ${joinNames(hosts)} ${UNENCRYPTED_TRAFFIC_WARNING}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>
@@ -269,8 +274,8 @@ const NOTES = {
         : 'muster deploy'
     return `note: when ${joinNames(hosts)} is back, ${hasNewKey ? 'name the old and the new load balancer in "balancers", and ' : ''}run: ${command}${fileOption}`
   },
-  'hosts-dropped': ({ ips }: { ips: Names }) =>
-    `note: ${joinNames(ips)} is no longer in muster.yaml, and gets no more requests. If that host is still up, its servers are still running, so run muster leave there. If it has other applications, keep it in "hosts", and remove it from each service's "hosts" instead`,
+  'hosts-dropped': ({ ips }: { ips: Names }, { fileOption }) =>
+    `note: ${joinNames(ips)} is no longer in muster.yaml, and gets no more requests. To remove it from the cluster: muster deploy${fileOption}`,
   'balancer-without-routes': ({ nodes }: { nodes: Names }) =>
     `note: ${joinNames(nodes)} is a load balancer in this cluster, but gets no routes, because it is skipped or not in "hosts"`,
   'hook-moves-visitors': ({ domains, withOthers }: { domains: Names; withOthers: boolean }) =>

@@ -10,6 +10,7 @@ import { listMissingBackupPackages } from './backups.ts'
 import { chooseStaticSiteBuilder } from './builds.ts'
 import { listOtherBalancers } from './balancers.ts'
 import { type HostFacts, ipsOf, isPublic, labelsOf, type Member } from './facts.ts'
+import { listRetiringHosts } from './former-hosts.ts'
 import { listMissingPackages, needsMusterInstall, planInstall } from './hosts.ts'
 import { planNetwork } from './network.ts'
 import { resolveListenAddress } from './roles.ts'
@@ -100,10 +101,11 @@ export function predictJoinedAgent(application: string, node: string, ip = '0.0.
  * Plans a new join list for each host whose list contains only lost hosts. Otherwise its agent would
  * wait for those hosts after every start, and report that it is alone.
  */
-function* planJoinLists(
-  site: Pick<Site, 'intent' | 'application' | 'hosts' | 'members' | 'trustedMembers' | 'named'>,
-): RuleResults {
-  const lost = listRemovedHostIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip))
+function* planJoinLists(site: Site): RuleResults {
+  const lost = [
+    ...listRemovedHostIps(site).filter(ip => !listIpsWithStatus(site, 'alive').includes(ip)),
+    ...listRetiringHosts(site).map(({ ip }) => ip),
+  ]
   for (const { label: host, agent } of site.members)
     if (agent.joinList.length > 0 && agent.joinList.every(ip => lost.includes(ip)))
       yield { kind: 'renew-join', host, input: { join: buildJoinList(site, host) } }

@@ -66,6 +66,18 @@ export function stepText(step: Step): string {
       return `stop the application on ${joinNames(step.hosts)}${step.isClean ? ', and kill all its processes' : ''}${step.startsAgain ? `. If the new release fails, release ${releaseNameOf(step.startsAgain.release)} starts again` : ''}`
     case 'switch':
       return `switch ${joinNames(step.hosts)}`
+    case 'withdraw':
+      return `delete ${step.input.everything ? "the application's secrets" : 'the secrets that muster.yaml no longer assigns to it'}`
+    case 'second-copy':
+      return `copy the volume ${step.volume} to ${step.to ?? 'backup.repository'}`
+    case 'retire':
+      return `stop the application, and delete its secrets${step.stopsAgent ? '. Then stop and disable the agent' : ''}`
+    case 'forget-members':
+      return `remove ${joinNames(step.nodes)} from the list of members`
+    case 'drop-peers':
+      return 'remove the former hosts from the tunnel'
+    case 'new-key':
+      return 'change the cluster key'
     case 'demote':
       return 'remove its load balancer role'
   }

@@ -149,6 +149,14 @@ export type Step =
    */
   | { kind: 'demote'; host: string }
   | { kind: 'revoke'; host: string; input: BackupSettings }
+  | { kind: 'withdraw'; host: string; input: RequestFor<'withdraw'> }
+  /** Waits until a volume has a copy on the host `to`, or else in `backup.repository`. */
+  | { kind: 'second-copy'; host: string; volume: string; to: string | undefined }
+  /** Removes the application from a former host. `users` are the reasons why its agent keeps running. */
+  | { kind: 'retire'; host: string; stopsAgent: boolean; users: readonly string[] }
+  | { kind: 'forget-members'; hosts: string[]; nodes: string[] }
+  | { kind: 'drop-peers'; host: string; input: Tunnel }
+  | { kind: 'new-key'; hosts: string[]; input: string }
   /** Takes a pinned snapshot of a diverged copy that the operator didn't choose. */
   | { kind: 'keep-copy'; host: string; volume: string; generation: number }
 export type StepOf<Kind extends Step['kind']> = Step & { kind: Kind }
@@ -218,7 +226,16 @@ export interface SiteAccess {
 
 /** Returns true if a step only runs after all hosts have the release. */
 export function runsAfterSwitch({ kind }: Step): boolean {
-  return kind === 'demote' || kind === 'revoke' || kind === 'keep-copy'
+  return [
+    'demote',
+    'revoke',
+    'keep-copy',
+    'withdraw',
+    'retire',
+    'forget-members',
+    'drop-peers',
+    'new-key',
+  ].includes(kind)
 }
 
 /** Returns a step without its `input`, so that it is safe to print. */

@@ -248,6 +248,7 @@ function computePlacementDigest(
     origin.commit,
     Object.entries(origin.trees).sort(([a], [b]) => (a < b ? -1 : 1)),
     ...volumes,
+    ...(origin.keptSecrets ? [origin.keptSecrets] : []),
   ]
   return saltedHash(origin.salt, placement).slice(0, 8)
 }

@@ -9,6 +9,7 @@ import { Alert, ApplicationStatus } from '../../cluster/api/responses/index.ts'
 import { Engine, MovedFiles, Reason } from '../../host/volumes/schema.ts'
 import type { Checks } from '../../operator/diagnostics/checks.ts'
 import { VolumeList } from '../../replicas/applications/responses.ts'
+import { APPLICATION_ROUTES } from '../../replicas/applications/routes.ts'
 import {
   BuildProgress,
   Deploy,
@@ -91,6 +92,9 @@ const Inspection = z.object({
 })
 export type Inspection = z.output<typeof Inspection>
 
+/** The secrets that stay on a host because its data and backups need them. */
+const keptSecrets = { databases: texts, hasBackups: flag }
+
 function operation<In extends z.ZodRawShape, Out extends z.ZodRawShape>(request: In, response: Out) {
   return { request: z.object(request), response: z.object(response) }
 }
@@ -164,6 +168,7 @@ export const OPERATIONS = {
           cwd: text,
           env: z.record(text, text),
           cloudMetadata: z.literal(true).optional(),
+          hostPaths: z.array(text).optional(),
           failure: text.optional(),
         }),
       ),
@@ -272,9 +277,9 @@ export const OPERATIONS = {
    * that the deletion is possible.
    */
   deleteVolume: operation({ name: text, isDryRun: flag }, { bytes: z.number().optional() }),
-  /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
   /** Checks which of the files that the running release wrote outside its volumes every start writes. */
   detectRegenerated: operation({}, {}),
+  /** Takes a pinned snapshot of a volume now. It has no effect on a volume without backups. */
   backUp: operation({ volume, isForever: flag }, {}),
   /** Returns the latest modification time among all the files in a volume. */
   lastWrite: operation({ volume }, { atMs: z.number().optional() }),
@@ -346,6 +351,17 @@ export const OPERATIONS = {
    * their volumes. If the application was removed, it also takes snapshots of the volumes.
    */
   prune: operation({}, {}),
+  /** Deletes secrets from the kept releases. See `Withdrawal`. */
+  withdraw: operation({ services: texts, routes: flag, everything: flag }, keptSecrets),
+  /**
+   * Drains and stops the application on this host, and deletes its secrets. With `stopsAgent`, the host
+   * also leaves the cluster for good.
+   */
+  retire: operation({ stopsAgent: flag }, keptSecrets),
+  forgetMembers: operation({ nodes: texts }, {}),
+  changeKey: operation(APPLICATION_ROUTES['POST /internal/cluster-key'].body.shape, {}),
+  /** Takes snapshots or, with `isPull`, copies those of other hosts, and waits until that has ended. */
+  runBackups: operation({ isPull: flag }, {}),
   certificates: operation({ hosts: texts, awaitsDns: flag }, { areValid: flag }),
   volumes: { request: z.object({}), response: VolumeList as z.ZodType<VolumeList> },
   /**

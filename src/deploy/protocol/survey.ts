@@ -142,6 +142,8 @@ const Summary = z.object({
   ports: z.array(port),
   lacks: texts,
   hasRoutes: z.boolean(),
+  /** The services that have a fixed address, each with its `shared_with` setting. */
+  offered: z.array(z.object({ service: poolName, sharedWith: texts })).optional(),
 })
 export type ApplicationSummary = z.output<typeof Summary>
 
@@ -149,10 +151,13 @@ export function summarizeApplication(name: string, release: Release): Applicatio
   const { hosts = {}, balancers = [], lacks = [], origin, settings } = release
   const domains = listPublicDomains(settings.balancer?.pools ?? {})
   const ports = Object.values(origin?.ports ?? {})
-  return { name, hosts, balancers, domains, ports, lacks, hasRoutes: hasRoutes(release) }
+  const offered = (origin?.services ?? []).flatMap(({ name: service, hasAddress, written }) =>
+    hasAddress ? { service, sharedWith: [written.settings.shared_with ?? []].flat() } : [],
+  )
+  return { name, hosts, balancers, domains, ports, lacks, hasRoutes: hasRoutes(release), offered }
 }
 
-const Agent = ApplicationHost.extend({
+const Agent = ApplicationHost.omit({ applicationsByMember: true }).extend({
   application: ApplicationReport as z.ZodType<ApplicationReport>,
   withApplication: texts.readonly(),
   ip,
@@ -206,7 +211,14 @@ const Agent = ApplicationHost.extend({
   /** The addresses in this host's `cluster.join`, without their ports. */
   joinList: texts,
   members: z.array(
-    z.object({ name: z.string(), ip: z.string(), status: z.string(), isBalancer: z.boolean() }),
+    z.object({
+      name: z.string(),
+      ip: z.string(),
+      status: z.string(),
+      isBalancer: z.boolean(),
+      /** The applications of which the member announces a deploy that has services. */
+      applications: z.array(z.string().regex(APPLICATION_NAME)).optional(),
+    }),
   ),
 })
 export type Agent = z.output<typeof Agent>

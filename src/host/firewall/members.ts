@@ -1,8 +1,12 @@
 /** Decides which hosts may connect through the firewall. This file does no I/O. */
+import { getApplicationPrefix, readEndpoints, recordOf } from '../../cluster/tags/index.ts'
+import type { SerfMember } from '../../gossip/serf/index.ts'
+import { type AnnouncedPorts, toKey } from './access.ts'
 
 export interface KnownMember {
   readonly name: string
   readonly ip: string
+  readonly ports?: AnnouncedPorts | undefined
   /**
    * When to forget this member, in milliseconds since the Unix epoch. It is only set if the member was
    * saved by a previous agent and hasn't been seen since.
@@ -28,5 +32,29 @@ export function listAllowedMembers(
 ): KnownMember[] {
   const names = new Set(members.map(({ name }) => name))
   const missing = previous.filter(({ name, forgetAtMs = 0 }) => !names.has(name) && wallMs < forgetAtMs)
-  return [...missing, ...members.map(({ name, ip }) => ({ name, ip }))]
+  return [...missing, ...members]
+}
+
+/**
+ * Describes a member with its ports: those that it announces, those of its pools and those of its agent.
+ * @param previous fills the gaps of a record that hasn't fully arrived
+ */
+export function toKnownMember(
+  member: SerfMember,
+  peerPort: number,
+  previous: KnownMember | undefined,
+): KnownMember {
+  const { ports: announced, isStale } = recordOf(member)
+  const servers = announced.size > 0 ? readEndpoints(member, '').endpoints : []
+  const ports = {
+    ...(isStale && previous?.ports),
+    ...Object.fromEntries(
+      servers.map(({ port, pool }) => [toKey({ port, protocol: 'tcp' }), getApplicationPrefix(pool)]),
+    ),
+    ...Object.fromEntries(announced),
+    [toKey({ port: member.port, protocol: 'tcp' })]: '',
+    [toKey({ port: member.port, protocol: 'udp' })]: '',
+    [toKey({ port: peerPort, protocol: 'tcp' })]: '',
+  }
+  return { name: member.name, ip: member.ip, ports }
 }

@@ -40,9 +40,9 @@ export function computePortRules(
   feedsTraefik: boolean,
 ): PortRules {
   const services = specs.map(spec => {
-    const { application, image, user = '', pool, port, published = [], public_ports = [] } = spec
-    const main = port === undefined ? [] : [{ port, protocol: 'tcp' } as const]
-    const named = [...main, ...published.map(({ outside: port, protocol }) => ({ port, protocol }))]
+    const { application, image, user = '', pool, port, public_ports = [] } = spec
+    const main = listNamedPorts({ port })
+    const named = listNamedPorts(spec)
     const open = [...public_ports, ...(isAnnouncedExternally(spec, feedsTraefik) ? main : [])]
     // For a container, Docker listens on the port, and Docker runs as root.
     const uid = application === undefined ? undefined : image === undefined ? uids.get(user) : 0
@@ -62,6 +62,18 @@ export function computePortRules(
     reserved: services.flatMap(({ reserved }) => reserved),
     hasContainers: specs.some(({ image }) => image !== undefined),
   }
+}
+
+/** Lists the host ports in a service's `port` and `ports`, as far as they are known. */
+export function listNamedPorts({
+  port,
+  published = [],
+  ports = [],
+}: Pick<ServiceSpec, 'port' | 'published' | 'ports'>): HostPort[] {
+  const mapped = [...published, ...ports].flatMap(({ outside, protocol }) =>
+    outside === undefined ? [] : { port: outside, protocol },
+  )
+  return port === undefined ? mapped : [{ port, protocol: 'tcp' }, ...mapped]
 }
 
 /**

@@ -10,9 +10,15 @@ export type FirewallAlert =
   /** The ports of these services stay open, because other systems send them requests. */
   | { readonly code: 'ports-announced'; readonly services: readonly string[] }
   /**
-   * The firewall blocked an application's process or build from reaching the cloud metadata service.
+   * The firewall blocked an application from reaching the cloud metadata service.
    */
   | { readonly code: 'metadata-refused'; readonly application: string }
+  /** The firewall refused an application's connections to these ports, such as `10.0.0.2:6379`. */
+  | {
+      readonly code: 'connection-refused'
+      readonly application: string
+      readonly addresses: readonly string[]
+    }
   /**
    * The firewall blocked connections from these private addresses. `allow` is the current value of
    * `firewall.allow`.
@@ -53,6 +59,17 @@ export const FIREWALL_ALERTS: AlertTypes<FirewallAlert> = {
     description: ({ application, node }) =>
       say`in the last hour, ${application} or its build tried to reach the cloud metadata service, which holds secrets for ${node}. The firewall blocked the connection`,
     next: 'If the application needs the metadata service, for example for an IAM role, set cloud_metadata: true on the service that uses it',
+  },
+  'connection-refused': {
+    topic: 'host',
+    severity: 'info',
+    subject: ({ application }) => application,
+    summary: ({ application, node }) =>
+      say`${node} refused connections that ${application} tried to open`,
+    description: ({ application, addresses, node }) =>
+      say`in the last hour, ${application} on ${node} tried to connect to ${addresses}. The firewall refused, because an application may not use the ports of other applications or of Muster`,
+    next: ({ application }) =>
+      say`To share a service, add this line to it in the muster.yaml of its own application, and deploy that application: shared_with: [${application}]`,
   },
   'ports-refused': {
     topic: 'host',

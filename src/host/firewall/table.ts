@@ -6,20 +6,13 @@ import { createHash } from 'node:crypto'
 import { METADATA_ADDRESSES } from '../../base/tools/index.ts'
 import { type HostPort, LAYER_GIDS } from '../supervisor/index.ts'
 import type { PortRules } from './ports.ts'
+import { filterFamily, formatPerIpFamily, rule } from './syntax.ts'
 
 /**
  * Matches the names that Docker and Podman give their bridges. A simple `br-*` pattern would be too
  * broad, because it could also match an uplink interface.
  */
-const CONTAINER_BRIDGE = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+)$/
-const FAMILIES = [
-  {
-    ip: 'ip',
-    type: 'ipv4_addr',
-    neighbors: '10.0.0.0/8, 100.64.0.0/10, 172.16.0.0/12, 192.168.0.0/16',
-  },
-  { ip: 'ip6', type: 'ipv6_addr', neighbors: 'fc00::/7' },
-] as const
+export const CONTAINER_BRIDGE = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-)?podman\d+)$/
 
 /**
  * An nftables expression that matches if a local socket will receive the packet. Without this
@@ -92,8 +85,6 @@ export const METADATA_SET = 'metadata_refused'
  */
 export function buildBlockMetadataCommands(table: string): string {
   const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
-  const listAddresses = (ip: string) =>
-    METADATA_ADDRESSES.filter(address => address.includes(':') === (ip === 'ip6'))
   return `add table ${table}
 flush table ${table}
 table ${table} {
@@ -105,7 +96,7 @@ table ${table} {
   }
   chain metadata {
     type filter hook output priority -111; policy accept;
-    ${formatPerIpFamily(({ ip }) => rule`${ip} daddr ${listAddresses(ip)} ${isClosed} goto refuse_metadata`)}
+    ${formatPerIpFamily(({ ip }) => rule`${ip} daddr ${filterFamily(ip, METADATA_ADDRESSES)} ${isClosed} goto refuse_metadata`)}
   }
 }
 `
@@ -158,8 +149,7 @@ export function buildTableCommands(
   const onlyUntrusted = (device: string, address: string) => `
     meta l4proto != { tcp, udp } return
     ${rule`${device} ${['"lo"', ...bridges]} return`}
-    ${rule`ip ${address} ${allowed.filter(ip => !ip.includes(':'))} return`}
-    ${rule`ip6 ${address} ${allowed.filter(ip => ip.includes(':'))} return`}`
+    ${formatPerIpFamily(({ ip }) => rule`${ip} ${address} ${filterFamily(ip, allowed)} return`)}`
   const newFromUntrusted = `tcp flags & (syn | ack) != syn return${onlyUntrusted('iifname', 'saddr')}`
   const listPortNumbers = (ports: readonly HostPort[], wanted: string) =>
     ports.filter(({ protocol }) => protocol === wanted).map(({ port }) => port)
@@ -259,27 +249,6 @@ export function hasDigestMark(listing: string, text: string): boolean {
 /** Returns the refused addresses or user ids in the output of `nft list set`. */
 export function parseSetElements(listing: string): string[] {
   return listing.match(/(?<=\s)[\da-f.:]+(?= (timeout \w+ )?expires )/g)?.sort() ?? []
-}
-
-function formatPerIpFamily(lineOf: (family: (typeof FAMILIES)[number]) => string): string {
-  return FAMILIES.map(lineOf).join('\n    ')
-}
-
-/**
- * A template tag for an nftables rule that formats each array as a set. It returns an empty string if
- * any value is empty, because nftables doesn't allow empty sets.
- */
-function rule(
-  parts: TemplateStringsArray,
-  ...lists: readonly (string | readonly (string | number)[])[]
-): string {
-  if (lists.some(list => list.length === 0)) return ''
-  return String.raw(
-    parts,
-    ...lists.map(list =>
-      typeof list === 'string' ? list : `{ ${[...new Set(list.map(String))].sort().join(', ')} }`,
-    ),
-  )
 }
 
 function computeDigest(text: string): string {

@@ -81,3 +81,5 @@ export {
 } from './drivers/container/container-data.ts'
 export { toVolumeUser } from './drivers/volume-user.ts'
 export { splitCommandLine } from './shell-words.ts'
+export { ensureNetwork } from './drivers/container/networks.ts'
+export { APPLICATION_UID_MIN } from './drivers/process/host-view.ts'

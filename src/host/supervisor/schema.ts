@@ -364,6 +364,14 @@ const serviceKeys = settings({
     .describe(
       'Ports on the host that anyone may connect to, such as `[2222, 5353/udp]`. A container must also list them in `ports`. With public ports, the old instance stops before the new one starts (see [Services and self-healing](../guides/services.md#firewall)).',
     ),
+  shared_with: listOf(
+    'must be the name of an application',
+    text.regex(/^[a-z][a-z0-9-]{0,23}$/, 'must be the name of an application'),
+  )
+    .optional()
+    .describe(
+      "The other applications that may connect to this service's `port` and `ports` (see [Sharing a service](../guides/services.md#share-a-service-with-another-application)). Changing it doesn't restart the service.",
+    ),
   weight: z
     .int('must be a whole number between 0 and 256')
     .min(0)
@@ -410,7 +418,15 @@ const serviceKeys = settings({
     .literal(true, 'can only be true')
     .optional()
     .describe(
-      "Allows the application's processes, and this service's build, to reach the cloud provider's metadata service, for example to use an IAM role. Containers, and services in the agent's own configuration, can always reach it.",
+      "Allows the application's processes, and this service's build, to reach the cloud provider's metadata service, for example to use an IAM role. On a container, it allows the application's containers instead. Services in the agent's own configuration can always reach it.",
+    ),
+  host_paths: listOf(
+    'must be an absolute path',
+    line.regex(/^(\/(?!\.\.?(\/|$))[^/]+)+\/?$/, 'must be an absolute path, such as /mnt/photos'),
+  )
+    .optional()
+    .describe(
+      "Further directories of the host that an application's process and its build can see, such as a mounted disk (see [What a process can access](../guides/services.md#what-a-process-can-access)). They aren't backed up.",
     ),
   ephemeral: z
     .array(line.min(1), 'must be a list of paths')
@@ -473,7 +489,7 @@ function reportContainerProblems(given: GivenService, report: ReportProblem): vo
       ['port'],
       'with an "image", this must be the port inside the container. Muster always chooses a free host port',
     )
-  for (const key of ['ignore_sigpipe', 'before'] as const)
+  for (const key of ['ignore_sigpipe', 'before', 'host_paths'] as const)
     if (given[key] !== undefined)
       report([key], 'only applies to processes, and cannot be used with an "image"')
   if (given.finish !== undefined || given.ready?.fd !== undefined)
@@ -566,6 +582,8 @@ function reportPortProblems(given: GivenService, report: ReportProblem): void {
       report(['public_ports'], `"ports" does not publish host port ${port}/${protocol}`)
   if (perHost > 1 && public_ports.length > 0 && !usesFixedPort(given))
     report(['public_ports'], 'multiple instances cannot share the same host port')
+  if (given.shared_with !== undefined && given.port === undefined && ports.length === 0)
+    report([], '"shared_with" needs a "port", so that other applications can reach the service')
   if (given.register !== undefined && given.port === undefined)
     report([], '"register" needs a "port", so that other systems can reach the service')
 }

@@ -460,6 +460,7 @@ function haveSameProcessSettings(a: ServiceSpec, b: ServiceSpec): boolean {
       stop: undefined,
       scale: undefined,
       register: undefined,
+      shared_with: undefined,
       published: undefined,
       port,
       ownsData: undefined,
@@ -492,6 +493,7 @@ export function computeSpecHash(spec: ServiceSpec): string {
     ...(image === undefined && cpus !== undefined ? [{ cpus }] : []),
     ...(spec.ephemeral === undefined ? [] : [{ ephemeral: spec.ephemeral }]),
     ...(spec.pids_limit === undefined ? [] : [{ pids: spec.pids_limit }]),
+    ...(spec.host_paths === undefined ? [] : [{ hostPaths: spec.host_paths }]),
   ])
   return createHash('sha256').update(input).digest('hex').slice(0, 16)
 }

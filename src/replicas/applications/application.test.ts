@@ -20,6 +20,8 @@ function booted(deps: Partial<ApplicationDeps> = {}) {
     isReadable: () => true,
     isFenced: () => false,
     hasOldServers: () => false,
+    isServed: () => false,
+    addsRestrictions: () => false,
     save: async () => undefined,
     apply: async releaseSet => void (host.releaseSet = releaseSet),
     announce: () => undefined,

@@ -56,6 +56,10 @@ export interface ApplicationDeps {
    * now in use on another host, for example after `muster restore` or a deploy that this host missed.
    */
   readonly isFenced: (saved: SavedApplication) => boolean
+  /** Returns true if a live member, which may be this one, announces servers of this deploy. */
+  readonly isServed: (number: number) => boolean
+  /** Returns true if the first release has restrictions that the second one lacks. */
+  readonly addsRestrictions: (release: string, complete: string) => boolean
   /** Returns true if the files of the last completed deploy's release can be read. */
   readonly isReadable: () => boolean
   readonly save: (saved: SavedApplication) => Promise<void>
@@ -104,6 +108,8 @@ export class Application {
    * last completed deploy.
    */
   #lease: Lease | undefined
+  /** The last deploy whose lease reached the load balancer's settings, if it added restrictions. */
+  #restricting: Deploy | undefined
   #active: ReleaseSet | undefined
   #announced: readonly [complete: number | undefined, tried: number | undefined]
   #hasCheckedCluster: boolean
@@ -264,6 +270,18 @@ export class Application {
   }
 
   /**
+   * Forgets all deploys, because the application no longer uses this host.
+   * @throws any error from `runPass`
+   */
+  forget(): Promise<void> {
+    return this.#queue.run(async () => {
+      await this.#save({ complete: [], offers: [], databases: undefined })
+      this.#lease = undefined
+      await this.#pass()
+    })
+  }
+
+  /**
    * Works out which release set this host should run, and activates it if it isn't active yet. Call
    * this once a second.
    * @throws if the release set can't be activated or the state can't be saved
@@ -387,9 +405,16 @@ export class Application {
     const complete = this.releaseToReplace
     if (complete === undefined && tried === undefined) return undefined
     const hasWorkers = hasReachedStage(stage, 'all') || this.#mayRunWorkers()
+    const { isServed, addsRestrictions } = this.#deps
+    if (deploy && tried) {
+      if (this.#active?.tried?.release !== tried.release)
+        this.#restricting = complete && addsRestrictions(tried.release, complete) ? deploy : undefined
+    } else if (this.#restricting?.release === complete || !isServed(this.#restricting?.number ?? -1))
+      this.#restricting = undefined
     return {
       complete,
       tried,
+      ...(!tried && this.#restricting && { rejected: this.#restricting.release }),
       databases,
       hasWorkers,
       ...(this.#deps.isFenced(this.#saved) && { isFenced: true }),

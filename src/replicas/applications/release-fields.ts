@@ -26,7 +26,8 @@ const TLS_CLIENT = 'ca_file cert_file key_file server_name'
 export const SERVICE_FIELDS = group(
   `command pre_deploy pre_deploy_timeout schedule timezone run_timeout env environment env_file cwd user
   no_new_privileges ignore_sigpipe pool port ip public_ports weight log_max_bytes mem_limit cpus
-  pids_limit cloud_metadata ephemeral image entrypoint ports volumes engine networks labels pull_policy`,
+  pids_limit cloud_metadata ephemeral image entrypoint ports volumes engine networks labels pull_policy
+  shared_with host_paths`,
   {
     before: group('command as_root may_fail timeout'),
     register: group('consul etcd zookeeper tags'),
@@ -69,7 +70,7 @@ const FRONTEND = group('bind pool mode redirect_to_https accept_proxy', {
 })
 
 /** The fields of all sections except `services`. */
-export const SECTION_FIELDS = group('notify', {
+export const SECTION_FIELDS = group('notify notify_secrets', {
   balancer: group(
     `template haproxy config stats access_log max_connections trusted_proxies trusted_hops plain_pool
     watch drift data address`,

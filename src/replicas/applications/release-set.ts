@@ -23,6 +23,8 @@ export interface ReleaseSet {
         readonly keepsDatabases?: boolean | undefined
       }
     | undefined
+  /** A release whose deploy has failed, but that still has servers. Its restrictions stay in force. */
+  readonly rejected?: string | undefined
   /** The ID of the release that the running databases belong to. */
   readonly databases?: string | undefined
   /** Whether the application's workers may run. False while this host may have missed a deploy. */
@@ -38,13 +40,17 @@ type Settings = Release['settings']
 type Service = Settings['services'][string]
 type ReadRelease = (id: string) => Release
 
+/** The settings of a pool that keep clients away from its servers. */
+const ACCESS_RULES = ['basic_auth', 'ip_allow_list']
+const RESTRICTIONS = [...ACCESS_RULES, 'rate_limit', 'max_request_body']
+
 const NO_RELEASE: Release = { databases: [], settings: { services: {} } }
 
 /**
  * Computes the settings for a release set.
  *
  * A deploy that is still in progress must be easy to roll back, so its changes are limited. It adds no
- * domains and doesn't change scheduled services. It only removes a service if another service takes
+ * domains, except to restrict them, and doesn't change scheduled services. It only removes a service if another service takes
  * over that service's volume. In the deploy's last stage, a domain can move to another pool while the
  * old pool still has its servers.
  * @param read returns the release with the given ID
@@ -73,7 +79,7 @@ export function computeReleaseSetSettings(releaseSet: ReleaseSet, read: ReadRele
   )
   const balancer = mergeBalancerSettings(
     old,
-    next,
+    releaseSet.tried || !releaseSet.rejected || !old.origin ? next : read(releaseSet.rejected),
     hasReachedStage(stage, renamesVolumeWriter(next, old) ? 'servers' : 'domains'),
   )
   return {
@@ -133,12 +139,12 @@ export function withDatabases(release: Release, newer: Release): Release {
 }
 
 /**
- * Removes `writable_layer` and `mounts` from the services, because operators aren't allowed to set
- * these keys in the configuration.
+ * Removes `notify_secrets`, and the services' `writable_layer` and `mounts`, because operators aren't
+ * allowed to set these keys in the configuration.
  * @returns the remaining `settings`, and in `released` the original services, which still have these
  *   keys
  */
-export function splitReleaseOnlySettings(settings: Settings) {
+export function splitReleaseOnlySettings({ notify_secrets: notifySecrets, ...settings }: Settings) {
   const services: Settings['services'] = {}
   const released = new Map<string, Service>()
   for (const [name, whole] of Object.entries(settings.services)) {
@@ -146,7 +152,7 @@ export function splitReleaseOnlySettings(settings: Settings) {
     services[name] = service
     released.set(name, whole)
   }
-  return { settings: { ...settings, services }, released }
+  return { settings: { ...settings, services } as Settings, released, notifySecrets }
 }
 
 /**
@@ -181,6 +187,14 @@ export function listDomainChanges(next: Release, old: Release = NO_RELEASE): Dom
     const oldPool = ownerOf(name) ?? samePool ?? ownerOf(host) ?? ownerOf('*')
     return { name, isHttps, pool, oldPool }
   })
+}
+
+/** Returns true if a load balancer restricts more with `next` than with `old`, or differently. */
+export function addsRestrictions(next: Release, old: Release): boolean {
+  const before = old.settings.balancer?.pools ?? {}
+  return Object.entries(next.settings.balancer?.pools ?? {}).some(([name, pool]) =>
+    RESTRICTIONS.some(key => pool[key] && !isDeepStrictEqual(pool[key], before[name]?.[key])),
+  )
 }
 
 /** Returns the databases that would be restarted or stopped if `next` replaced `running`. */
@@ -335,13 +349,14 @@ function replicasPerHostOf({ scale }: Service): number | undefined {
 /** Returns true if changing a service's settings from `a` to `b` wouldn't replace any instance. */
 export function isSameService(a: Service | undefined, b: Service | undefined): boolean {
   const relevant = (service: Service | undefined) =>
-    service && { ...service, scale: replicasPerHostOf(service) }
+    service && { ...service, scale: replicasPerHostOf(service), shared_with: undefined }
   return isDeepStrictEqual(relevant(a), relevant(b))
 }
 
 /**
  * Merges the load balancer settings of the old and the new release for a deploy that is in progress.
- * Domains stay in their old pools unless `movesDomains` is true.
+ * Domains stay in their old pools unless `movesDomains` is true. A restriction that the new release adds or
+ * changes applies at once, and one that it removes still applies.
  */
 function mergeBalancerSettings(
   before: Release,
@@ -353,13 +368,21 @@ function mergeBalancerSettings(
   if (next === undefined) return old
   const pools = { ...old?.pools }
   for (const [name, pool] of Object.entries(next.pools))
-    pools[name] = mergeAllowedServers(
-      pools[name] ?? { ...pool, domains: [], ...(!!pool['redirect_from'] && { redirect_from: [] }) },
-      pool,
-    )
-  if (movesDomains) {
-    const owners = new Map(listPoolDomains(after).map(({ name, pool }) => [name, pool]))
+    pools[name] = {
+      ...mergeAllowedServers(
+        pools[name] ?? { ...pool, domains: [], ...(!!pool['redirect_from'] && { redirect_from: [] }) },
+        pool,
+      ),
+      ...Object.fromEntries(
+        Object.entries(pool).filter(([key, value]) => RESTRICTIONS.includes(key) && value),
+      ),
+    }
+  const restricted = listNewlyRestrictedDomains(before, after)
+  if (movesDomains || restricted.length > 0) {
+    const moving = movesDomains ? listPoolDomains(after) : restricted
+    const owners = new Map(moving.map(({ name, pool }) => [name, pool]))
     const claims = listPoolDomains(before)
+    claims.push(...restricted.filter(({ name }) => claims.every(claim => claim.name !== name)))
     for (const [name, pool] of Object.entries(pools)) {
       const poolDomains = claims.filter(claim => (owners.get(claim.name) ?? claim.pool) === name)
       // A redirect moves to the new pool together with the domain that it points to.
@@ -381,6 +404,20 @@ function mergeBalancerSettings(
   const { failover, address: _, ...withoutFailover } = next
   const hasHook = (failover as { hook?: unknown } | undefined)?.hook !== undefined
   return { ...(hasHook ? withoutFailover : next), ...old, pools }
+}
+
+/**
+ * Lists the domains, such as `example.org/admin`, that get access rules by moving to another pool while
+ * their old pool gets the new code. That code would otherwise serve their pages to everyone.
+ */
+function listNewlyRestrictedDomains(before: Release, after: Release) {
+  const { pools = {} } = after.settings.balancer ?? {}
+  const oldPools = new Map(listDomainChanges(after, before).map(({ name, oldPool }) => [name, oldPool]))
+  return listPoolDomains(after).filter(({ name, pool }) => {
+    const former = pools[oldPools.get(name) ?? '']
+    const rules = pools[pool] ?? {}
+    return former && ACCESS_RULES.some(key => rules[key] && !isDeepStrictEqual(rules[key], former[key]))
+  })
 }
 
 /** Lists the entries of the `domains` setting of all of the release's pools. */

@@ -18,6 +18,8 @@ export const ApplicationHost = z.object({
   httpPort: integer.optional(), // the port of the frontend that serves the pools' domains
   httpsPort: integer.optional(),
   withApplication: texts, // the members that announce a deploy of the application
+  applicationsByMember: z.record(text, texts).optional(), // without removed applications
+  hasOwnSettings: boolean.optional(), // true if the agent's own configuration has services or pools
   hasFailoverHook: boolean.optional(),
   stateDir: text,
   dockerSocket: text.optional(),
@@ -84,6 +86,7 @@ export const ServiceContext = z.object({
   user: text.optional(),
   cwd: text.optional(),
   writableLayer: text.optional(),
+  hostPaths: texts.optional(),
   env: z.record(text, text),
   image: text.optional(),
   entrypoint: texts.optional(),

@@ -34,12 +34,26 @@ export const APPLICATION_ROUTES = {
     }),
     response: async () => z.object({}),
   },
-  /**
-   * Responds once the firewall has been updated for a new application. The application's first build
-   * waits for this.
-   */
+  /** Responds once the firewall has been updated. Every build waits for this. */
   'POST /internal/firewall': {
     rights: ['socket'],
+    response: async () => z.object({}),
+    isIdempotent: true,
+  },
+  /** Makes this host forget an application's deploys. Its files are left to the caller. */
+  'POST /internal/forget': {
+    rights: ['socket'],
+    query: z.object({ application: params.text }),
+    response: async () => z.object({}),
+    isIdempotent: true,
+  },
+  /**
+   * Installs a cluster key, uses it, or removes all others. Unlike `muster keys`, it only affects this
+   * host, so that the key never travels through the cluster.
+   */
+  'POST /internal/cluster-key': {
+    rights: ['socket'],
+    body: z.object({ phase: z.enum(['install', 'use', 'only']), key: z.base64() }),
     response: async () => z.object({}),
     isIdempotent: true,
   },

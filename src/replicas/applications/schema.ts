@@ -194,6 +194,11 @@ export const Origin = z.object({
     .string()
     .regex(/^[\w-]{1,80}$/)
     .optional(),
+  /**
+   * Missing in a release from before Muster isolated applications. Such a release keeps its access to
+   * other applications, to the cloud's metadata service and to the host's directories.
+   */
+  isIsolated: z.literal(true).optional(),
   /** The apt packages and language runtimes that the release needs. */
   packages: z.array(z.string().regex(/^[a-z0-9][a-z0-9+.-]+$/)),
   /** The requested version of each language runtime that the tool `mise` installed for the build. */
@@ -207,6 +212,8 @@ export const Origin = z.object({
   sections: asWritten<Sections>(),
   /** The values in these settings that came from environment variables or an `env_file`. */
   secrets: z.array(z.string()).optional(),
+  /** Set if a rollback has put newer secrets into `sections`. It is a digest of the result. */
+  keptSecrets: z.string().optional(),
   /** The host port of each container that other services reach by name. */
   ports: z.record(z.string(), z.int().min(1).max(65_535)).optional(),
   services: z.array(
@@ -345,6 +352,8 @@ export const Release = z.object({
   /** Settings as in `muster.yaml`, with absolute paths. */
   settings: z.looseObject({
     services: z.record(z.string(), asWritten<ReleasedService>()),
+    /** The secret values that `notify` contains. */
+    notify_secrets: z.array(z.string()).optional(),
     balancer: z.looseObject({ pools: z.record(z.string(), asWritten<WrittenPool>()) }).optional(),
   }),
 })

@@ -111,6 +111,8 @@ export class Host {
       knowsCluster: () => alive().length > 0 && !state.isBehind(),
       isReadable: () => true,
       isFenced: () => false,
+      isServed: () => false,
+      addsRestrictions: () => false,
       hasOldServers: () => clock.nowMs() < (this.services['web']?.readyAtMs ?? 0),
       save: async saved => {
         step(`${this.name} saves ${JSON.stringify(saved)}`)

@@ -197,6 +197,7 @@ async function copyBuildOutput(directory: string, options: BuildOptions): Promis
  */
 function wrapBuildCommand(settings: Partial<ServiceSpec>, { application, layer, user }: BuildOptions) {
   const spec = makeServiceSpec('build', [], {
+    host_paths: [],
     ...settings,
     application,
     user: user.name,
@@ -211,14 +212,23 @@ function wrapBuildCommand(settings: Partial<ServiceSpec>, { application, layer, 
 }
 
 async function runCommand(
-  { command, cwd, env: commandEnv, failure: heading = `the build failed: ${command}` }: BuildCommand,
+  {
+    command,
+    cwd,
+    env: commandEnv,
+    hostPaths = [],
+    failure: heading = `the build failed: ${command}`,
+  }: BuildCommand,
   options: BuildOptions,
 ): Promise<void> {
   const { application, user, signal, onLine } = options
   // With `SOURCE_DATE_EPOCH` set, Python validates its compiled files by hash instead of by timestamp,
   // so they are identical from build to build.
   const epoch = { SOURCE_DATE_EPOCH: String(Math.floor(Date.now() / 1_000)) }
-  const { argv, env } = wrapBuildCommand({ command, cwd, env: { ...epoch, ...commandEnv } }, options)
+  const { argv, env } = wrapBuildCommand(
+    { command, cwd, env: { ...epoch, ...commandEnv }, host_paths: hostPaths },
+    options,
+  )
   const onExit = () => killApplicationProcesses(application, user, BUILD_LABEL)
   const stop = () => void onExit().catch(() => undefined) // `run` calls `onExit` again and reports any error
   signal.addEventListener('abort', stop)

@@ -24,6 +24,7 @@ import {
 } from '../../../base/tools/index.ts'
 import type { ApplicationReport } from '../../../cluster/api/index.ts'
 import {
+  APPLICATION_UID_MIN,
   findSystemdScopes,
   isSliceNearTaskLimit,
   killScopes,
@@ -42,6 +43,7 @@ import {
   type ApplicationStorage,
   createApplicationStorage,
   findLastLayer,
+  findLastRelease,
   listDeclaredPathsInRelease,
   readReleaseIfAny,
   readRunningRelease,
@@ -90,7 +92,7 @@ const UNREFERENCED_RELEASES_MAX = 3
  * PostgreSQL and Redis images run as user 999, and an application with that ID could send signals to
  * them.
  */
-const APPLICATION_ID_RANGE = { MIN: 60_001, MAX: LAYER_GIDS.first - 1 }
+const APPLICATION_ID_RANGE = { MIN: APPLICATION_UID_MIN, MAX: LAYER_GIDS.first - 1 }
 /**
  * The interval at which the application's processes are frozen during `muster deploy --clean`. Freezing
  * once isn't enough, because the agent replaces frozen instances with new ones.
@@ -170,6 +172,11 @@ export class HostFiles {
     return receiver
   }
 
+  /** Creates the user of the application's builds, unless it exists. */
+  addBuilder(): Promise<Account> {
+    return this.#addUser(builderUserName(this.#application), '--groups', this.#getUser().name)
+  }
+
   /**
    * Builds the code and stores the resulting directory of files (a "tree"), unless another deploy has
    * already built it.
@@ -181,11 +188,7 @@ export class HostFiles {
     using _lock = await lockBuild(layer, work.signal)
     const done = this.trees.listNames().find(name => name.startsWith(`${prefix}.`))
     if (done !== undefined) return done
-    const user = await this.#addUser(
-      builderUserName(this.#application),
-      '--groups',
-      this.#getUser().name,
-    )
+    const user = await this.addBuilder()
     const keep = async (directory: string, all: LocalTree['entries'] = listTreeEntries(directory)) => {
       const result = new LocalTree(
         directory,
@@ -396,14 +399,43 @@ export class HostFiles {
       layersOf(complete),
       setAside,
     )
-    for (const tree of this.trees.listUnused(this.#listReferencedTrees())) {
+    await this.#deleteTrees(this.trees.listUnused(this.#listReferencedTrees()))
+    await this.#pruneSecrets()
+    await pruneRuntimes(dirname(this.paths.directory))
+  }
+
+  /**
+   * Deletes the secret files and trees that no kept release refers to. Unlike `prune`, it also deletes
+   * recent ones.
+   * @param trees the trees to consider. By default, all trees and all writable layers are.
+   */
+  async deleteUnreferenced(
+    trees: readonly string[] | undefined,
+    onLine: SetAsideOptions['onLine'],
+  ): Promise<void> {
+    await this.#pruneSecrets()
+    const leaving = { named: listDeclaredPathsInRelease(findLastRelease(this.data)), moved: [], onLine }
+    if (trees === undefined) {
+      await this.deletePhpSessions()
+      // A layer whose files couldn't be saved needs its tree.
+      if (!(await this.#layers.deleteAll(layer => this.#setLayerAside(layer, leaving))))
+        throw new Error(
+          'the builds may contain secrets, but were kept for those files. Run this command again',
+        )
+    }
+    const used = this.#listReferencedTrees()
+    await this.#deleteTrees(
+      this.trees.listNames().filter(name => !used.includes(name) && trees?.includes(name) !== false),
+    )
+  }
+
+  async #deleteTrees(trees: readonly string[]): Promise<void> {
+    for (const tree of trees) {
       const image = toImageName(this.#application, tree)
       // This fails if the image is gone, or if a container still uses it.
       if (image !== undefined) await commandSucceeds(['docker', 'rmi', image])
       await this.trees.delete(tree)
     }
-    await this.#pruneSecrets()
-    await pruneRuntimes(dirname(this.paths.directory))
   }
 
   /**

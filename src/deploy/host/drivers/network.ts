@@ -23,6 +23,7 @@ import {
 import { GOSSIP_PORT, listLocalIps } from '../../../init/index.ts'
 import type { Survey } from '../../protocol/survey.ts'
 import { choosePeerEndpoint, toSubnet, TUNNEL_INTERFACE, Tunnel } from '../../protocol/tunnel.ts'
+import { removeRecursively } from './disk.ts'
 
 const WIREGUARD_DIRECTORY = '/etc/wireguard'
 const PATHS = {
@@ -145,6 +146,12 @@ export async function configureTunnel(tunnel: Tunnel): Promise<void> {
     await run(['ip', 'route', 'replace', ip, 'dev', TUNNEL_INTERFACE])
   mkdirSync('/etc/muster', { recursive: true })
   await writeFileAtomic(PATHS.state, JSON.stringify(tunnel, undefined, 2))
+}
+
+/** Stops the tunnel, if there is one, and deletes its key. */
+export async function removeTunnel(): Promise<void> {
+  if (existsSync(PATHS.config)) await run(['systemctl', 'disable', '--now', UNIT])
+  await removeRecursively(...Object.values(PATHS))
 }
 
 /**

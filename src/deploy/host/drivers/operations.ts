@@ -88,8 +88,16 @@ import {
   makeTunnelKey,
   observeNetwork,
 } from './network.ts'
-import { removeBalancerRole, promoteToBalancer, readJoinList, setJoinList } from './role.ts'
+import { forgetMembers, retireAgent } from './retirement.ts'
+import {
+  moveTrafficAway,
+  removeBalancerRole,
+  promoteToBalancer,
+  readJoinList,
+  setJoinList,
+} from './role.ts'
 import { snapshotVolume } from './volume-copies.ts'
+import { withdrawSecrets } from './withdrawal.ts'
 import { INSTALL_LOCK, computeBuildDigest } from '../../protocol/drivers/own-files.ts'
 import { formatInitMessage } from '../../../init/sentences.ts'
 
@@ -193,7 +201,6 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   async prepare({ salt, isClean }, context) {
     const files = await context.host.getFiles()
     await files.setUpUserAndDirectories(salt, isClean)
-    await apiRequest(context.socket, 'POST /internal/firewall')
     if (isClean) await files.deleteBuildCaches(context)
   },
   listTree: async ({ tree }, { host }) => ({
@@ -211,9 +218,12 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
   endTree: async ({ tree }, { host }) => {
     await (await host.getFiles()).getTreeReceiver(tree).end()
   },
-  build: async (request, context) => ({
-    tree: await (await context.host.getFiles()).build(request, context),
-  }),
+  async build(request, context) {
+    const files = await context.host.getFiles()
+    await files.addBuilder()
+    await apiRequest(context.socket, 'POST /internal/firewall') // It recognizes a build by its user.
+    return { tree: await files.build(request, context) }
+  },
   async startDatabases(request, { host, socket, signal, onLine }) {
     host.buildLease = new BuildLease(request, (await host.getFiles()).data, socket)
     await host.buildLease.open(signal, onLine)
@@ -322,6 +332,18 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     await files.prune(context.onLine)
     await files.transfers.removeAbandonedStaging(context.onLine)
   },
+  withdraw,
+  retire: (request, context) => withInstallLock(context, () => retire(request, context)),
+  forgetMembers: ({ nodes }, { socket }) => forgetMembers(socket, nodes),
+  changeKey: async (body, { socket }) => {
+    await apiRequest(socket, 'POST /internal/cluster-key', { body })
+  },
+  async runBackups({ isPull }, { application, socket, signal }) {
+    await apiRequest(socket, 'POST /internal/backups', { application, isPull })
+    const hasEnded = async () =>
+      !(await apiRequest(socket, 'GET /internal/backups', { application })).isBusy
+    await poll(hasEnded, { pauseMs: 200, signal })
+  },
   certificates: async ({ hosts, awaitsDns }, { socket, onLine }) => ({
     areValid: await waitForCertificates(socket, onLine, hosts, awaitsDns),
   }),
@@ -413,6 +435,7 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
       ip: parseHostPort(address, 0)?.host ?? '',
       status,
       isBalancer: isBalancer(tags),
+      applications: [...(host.applicationsByMember?.[name] ?? [])],
     })),
   }
   return { ...baseSurvey, agent }
@@ -526,6 +549,39 @@ async function vacate(
   await files.killProcesses()
   if (isClean) await files.deletePhpSessions()
   if (!keepsFiles) await files.setAsideWrittenFiles({ named, moved: [], onLine })
+}
+
+async function withdraw(request: RequestFor<'withdraw'>, context: OperationContext) {
+  if (request.everything) {
+    await preserveDataIfRemoved(context)
+    const { application, stateDir } = await fetchHostReport(context)
+    const isRemoved =
+      application.offers.length === 0 && application.complete[0]?.release === EMPTY_RELEASE
+    if (!isRemoved || !(await isApplicationStopped(context, stateDir)))
+      throw new Error(
+        `${application.name} is still running, or is being deployed again, so its secrets were not deleted`,
+      )
+  }
+  return await withdrawSecrets(await context.host.getFiles(), request, context)
+}
+
+async function retire({ stopsAgent }: RequestFor<'retire'>, context: OperationContext) {
+  const { application, socket, signal } = context
+  const files = await context.host.getFiles()
+  const { node, stateDir, isBalancer } = await fetchHostReport(context)
+  if (stopsAgent && isBalancer) await moveTrafficAway(node, context)
+  await files.setFence(true)
+  const named = listDeclaredPathsInRelease(findLastRelease(files.data))
+  await vacate({ isClean: false, named, keepsFiles: false }, context)
+  await files.prune(context.onLine)
+  // No later deploy comes back to a host that has forgotten the application, so first do what can fail.
+  const everything = { services: [], routes: true, everything: true }
+  await withdrawSecrets(files, everything, context)
+  await apiRequest(socket, 'POST /internal/forget', { application })
+  await files.setFence(false)
+  const kept = await withdrawSecrets(files, everything, context)
+  if (stopsAgent) await retireAgent(socket, stateDir, signal)
+  return kept
 }
 
 /** Returns true if the application has no services and no scheduled runs left on this host. */

@@ -82,7 +82,10 @@ export async function setJoinList(request: RequestFor<'setJoinList'>, context: C
   await applyConfig(file, context)
 }
 
-async function moveTrafficAway(node: string, { socket, signal, onLine }: Context): Promise<void> {
+export async function moveTrafficAway(
+  node: string,
+  { socket, signal, onLine }: Context,
+): Promise<void> {
   const list = async () => (await apiRequest(socket, 'GET /v1/addresses', { node })).addresses
   for (const { ip: address, active } of await list())
     if (active.includes(node)) {

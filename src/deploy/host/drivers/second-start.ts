@@ -114,7 +114,15 @@ async function start(
     service,
   })
   for (const command of commands) {
-    const settings = { command, application, user, cwd, writableLayer, env: { PORT: '8080', ...env } }
+    const settings = {
+      command,
+      application,
+      user,
+      cwd,
+      writableLayer,
+      host_paths: [],
+      env: { PORT: '8080', ...env },
+    }
     const { file, args, options, killScope } = buildSpawnCommand(
       makeServiceSpec('second-start', [], settings),
       {

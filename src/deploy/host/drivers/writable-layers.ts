@@ -216,6 +216,23 @@ export class WritableLayers {
     return free[randomInt(free.length)] as number
   }
 
+  /**
+   * Deletes each layer once `setAside` has saved its files. Nothing may be running in them.
+   * @returns false if a layer had to be kept
+   */
+  async deleteAll(setAside: (layer: string) => Promise<boolean>): Promise<boolean> {
+    let isDone = true
+    for (const name of listEntriesNewestFirst(this.#paths.layers)) {
+      const [, id] = LAYER.exec(name) ?? []
+      if (id === undefined) continue
+      if (await setAside(this.#paths.layer(name))) {
+        rmSync(this.#paths.layer(id), { force: true })
+        await deleteLayer(this.#paths.layer(name))
+      } else isDone = false
+    }
+    return isDone
+  }
+
   async #copyTreeIntoLayer(tree: LocalTree, layer: string): Promise<void> {
     this.#disk.assertFreeSpace(sumOf(tree.entries, 'bytes'))
     await removeRecursively(...['current/app', 'work', 'files'].map(name => `${layer}/${name}`))
@@ -235,7 +252,13 @@ export async function runInLayer(
   options: Pick<RunOptions, 'input' | 'failure'>,
 ): Promise<string> {
   const application = basename(dirname(dirname(layer)))
-  const spec = makeServiceSpec('deploy', command, { application, user, cwd: '/', writableLayer: layer })
+  const spec = makeServiceSpec('deploy', command, {
+    application,
+    user,
+    cwd: '/',
+    writableLayer: layer,
+    host_paths: [],
+  })
   const { file, args, options: spawn } = buildSpawnCommand(spec, { label: DEPLOY_LABEL })
   return await run([findSystemProgram('timeout'), '-s', 'KILL', '60', file, ...args], {
     ...options,

@@ -2,9 +2,12 @@ import { type ChildProcess, spawn } from 'node:child_process'
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import * as z from 'zod'
+import { DockerClient } from '../../../base/docker/index.ts'
 import {
   type Deps,
   isLoopback,
+  METADATA_ADDRESSES,
+  parseHostPort,
   JobQueue,
   readListeningSockets,
   messageOf,
@@ -16,8 +19,10 @@ import {
 } from '../../../base/tools/index.ts'
 import { isBalancer, TRAEFIK_TAG } from '../../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
-import type { ServiceSpec } from '../../supervisor/index.ts'
-import { type KnownMember, listAllowedMembers } from '../members.ts'
+import type { HostPort, ServiceSpec } from '../../supervisor/index.ts'
+import { type AnnouncedPorts, parseAnnouncedPorts } from '../access.ts'
+import { buildIsolationCommands } from '../isolation.ts'
+import { type KnownMember, listAllowedMembers, toKnownMember } from '../members.ts'
 import {
   listSocketsToBlock,
   isAnnouncedExternally,
@@ -42,6 +47,7 @@ import {
   computeTableName,
   buildTableCommands,
 } from '../table.ts'
+import { type ApplicationUsers, type TenantFacts, Tenants } from './tenants.ts'
 
 /** The interval between two checks of the nftables table and of the UDP ports in use. */
 const CHECK_INTERVAL_MS = 2_000
@@ -68,9 +74,12 @@ export const Saved = z.object({
     z.object({
       name: z.string(),
       ip: z.union([z.ipv4(), z.ipv6()]),
+      ports: z.record(z.string(), z.string()).optional(),
       forgetAtMs: z.number().optional(),
     }),
   ),
+  /** The name of the Docker network of each bridge, in case Docker doesn't respond to the next agent. */
+  networks: z.record(z.string().regex(/^br-[0-9a-f]{12}$/), z.string()).optional(),
 })
 type Saved = z.output<typeof Saved>
 
@@ -84,6 +93,9 @@ interface FirewallConfig {
   readonly forgetAfterMs: number
   /** True if this agent announces all its servers to Traefik. */
   readonly feedsTraefik: boolean
+  readonly dockerSocket: string
+  /** Returns the port at which an agent with this gossip port takes requests from other agents. */
+  readonly toPeerPort: (gossipPort: number) => number
 }
 
 /** The inputs from which the firewall rules are generated. */
@@ -94,11 +106,11 @@ interface Sources {
    * about to start.
    */
   services(): readonly ServiceSpec[]
-  /**
-   * Returns a map from the system users of each application and its builds to the application's name.
-   * It includes applications that have no release yet.
-   */
-  users(): ReadonlyMap<string, string>
+  /** Includes the applications that have no release yet. */
+  applications(): readonly ApplicationUsers[]
+  /** Returns the ports on which Muster itself listens. */
+  musterPorts(): readonly HostPort[]
+  clusterIp(): string
   /** Returns the ports of the instances that are ready. */
   readyPorts(): readonly number[]
   /** Returns the other members. */
@@ -119,6 +131,10 @@ export class Firewall {
   readonly #deps: Deps
   readonly #table: string
   readonly #file: StateFile<Saved>
+  /** Called with this host's ports after every pass. */
+  onPorts: (ports: AnnouncedPorts) => void = () => undefined
+  readonly #tenants = new Tenants()
+  readonly #docker: DockerClient
   readonly #passes = new JobQueue()
   /** The pass that is queued but hasn't started yet. All calls to `update` share it until it starts. */
   #nextPass: Promise<void> | undefined
@@ -147,12 +163,15 @@ export class Firewall {
     this.sources = {
       settings: () => settings,
       services: () => [],
-      users: () => new Map(),
+      applications: () => [],
+      musterPorts: () => [],
+      clusterIp: () => '',
       readyPorts: () => [],
       members: () => [],
     }
     this.#config = config
     this.#deps = deps
+    this.#docker = new DockerClient(config.dockerSocket)
     this.#table = computeTableName(config.stateDir)
     this.#file = new StateFile(join(config.stateDir, 'firewall.json'), Saved)
   }
@@ -209,11 +228,28 @@ export class Firewall {
   }
 
   alerts(): FirewallAlert[] {
-    const refused = this.#hasTable ? this.#metadata.applications : []
+    if (!this.#hasTable) return this.#portAlerts()
+    const isMetadata = (address: string) =>
+      METADATA_ADDRESSES.includes(parseHostPort(address, 0)?.host ?? '')
+    const { blocked } = this.#tenants
+    const withMetadata = new Set([
+      ...this.#metadata.applications,
+      ...blocked.flatMap(([application, addresses]) => (addresses.some(isMetadata) ? application : [])),
+    ])
     return [
       ...this.#portAlerts(),
-      ...refused.map(application => ({ code: 'metadata-refused', application }) as const),
+      ...[...withMetadata].map(application => ({ code: 'metadata-refused', application }) as const),
+      ...blocked.flatMap(([application, all]): FirewallAlert | [] => {
+        const addresses = all.filter(address => !isMetadata(address))
+        return addresses.length > 0 ? { code: 'connection-refused', application, addresses } : []
+      }),
     ]
+  }
+
+  /** Returns the `ports` section of this host's record. */
+  listAnnouncedPorts(): AnnouncedPorts {
+    const facts = this.#readTenantFacts()
+    return facts ? this.#tenants.listPorts(facts).announced : {}
   }
 
   #portAlerts(): FirewallAlert[] {
@@ -236,6 +272,7 @@ export class Firewall {
     this.#saved = (await this.#file.read().catch(() => damaged)) ?? this.#saved
     const forgetAtMs = this.#deps.clock.wallMs() + this.#config.forgetAfterMs
     this.#members = this.#saved.members.map(member => ({ forgetAtMs, ...member }))
+    this.#tenants.networks = this.#saved.networks ?? {}
     if (!this.#saved.mayHaveTable) this.#loaded = buildDeleteTableCommands(this.#table)
   }
 
@@ -249,14 +286,17 @@ export class Firewall {
       parseRefusedSetNames(rules).map(set => list(`list set ${this.#table} ${set}`)),
     )
     this.#refused = parseSetElements(sets.join(''))
+    const all = this.sources.applications()
+    const names = all.map(({ name }) => name)
+    await this.#tenants.observe(names, this.#table, rules, this.#deps.clock.nowMs())
     const count = parseMetadataCounters(rules)
     if (count === this.#metadata.count && this.#metadata.applications.length === 0) return
     const refused = parseSetElements(await list(`list set ${this.#table} ${METADATA_SET}`))
     const uids = readLocalUsers()
-    const applications = [...this.sources.users()].flatMap(([user, application]) =>
-      refused.includes(String(uids.get(user))) ? application : [],
+    const applications = all.flatMap(({ name, user, builder }) =>
+      [user, builder].some(each => refused.includes(String(uids.get(each)))) ? name : [],
     )
-    this.#metadata = { count, applications: [...new Set(applications)] }
+    this.#metadata = { count, applications }
   }
 
   get #hasTable(): boolean {
@@ -285,8 +325,15 @@ export class Firewall {
 
   async #reconcileRules(): Promise<void> {
     const { clock, log } = this.#deps
-    this.#members = listAllowedMembers(this.#members, this.sources.members(), clock.wallMs())
+    const previous = new Map(this.#members.map(member => [member.name, member]))
+    const members = this.sources
+      .members()
+      .map(each => toKnownMember(each, this.#config.toPeerPort(each.port), previous.get(each.name)))
+    this.#members = listAllowedMembers(this.#members, members, clock.wallMs())
     try {
+      if (this.sources.services().some(({ application, image }) => application && image))
+        await this.#tenants.identifyBridges(this.#docker, listInterfaces())
+      this.onPorts(this.listAnnouncedPorts())
       await this.#loadRules(this.#buildDesiredCommands())
       this.#problem = undefined
     } catch (failure) {
@@ -299,14 +346,39 @@ export class Firewall {
 
   /**
    * Returns the nftables commands that create the desired table. If there are no ports to protect, the
-   * table is deleted, unless it is still needed to keep builds away from the cloud metadata service.
+   * table is deleted, unless an application's build may need to be isolated.
    */
   #buildDesiredCommands(): string {
-    const rules = this.#computeRules(this.#guardedServices())
-    if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) {
-      const mayBuild = this.sources.settings().enabled !== false && this.sources.users().size > 0
-      return mayBuild ? buildBlockMetadataCommands(this.#table) : buildDeleteTableCommands(this.#table)
+    const ports = this.#buildPortCommands()
+    const facts = this.#readTenantFacts()
+    if (facts === undefined) return ports ?? buildDeleteTableCommands(this.#table)
+    const isolation = buildIsolationCommands(this.#table, {
+      tenants: this.#tenants.list(facts),
+      local: this.#tenants.listPorts(facts).local,
+      others: this.#members.map(({ ip, ports: announced = {} }) => parseAnnouncedPorts(ip, announced)),
+    })
+    return (ports ?? buildBlockMetadataCommands(this.#table)) + isolation
+  }
+
+  /** Returns undefined if there are no applications to isolate. */
+  #readTenantFacts(): TenantFacts | undefined {
+    const { sources } = this
+    const applications = sources.settings().enabled === false ? [] : sources.applications()
+    if (applications.length === 0) return undefined
+    return {
+      applications,
+      specs: sources.services(),
+      uids: readLocalUsers(),
+      musterPorts: sources.musterPorts(),
+      clusterIp: sources.clusterIp(),
+      feedsTraefik: this.#config.feedsTraefik,
     }
+  }
+
+  /** Returns undefined if there are no ports to protect. */
+  #buildPortCommands(): string | undefined {
+    const rules = this.#computeRules(this.#guardedServices())
+    if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) return undefined
     const nowMs = this.#deps.clock.nowMs()
     const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
     const sockets = [...this.#udpSockets, ...this.#otherUdpPorts.renew(others, nowMs)]
@@ -315,12 +387,11 @@ export class Firewall {
     const ready = new Set(this.sources.readyPorts())
     const readyPorts = reserved.map(({ port }) => port).filter(port => ready.has(port))
     const allowed = [...this.#members.map(({ ip }) => ip), ...this.sources.settings().allow]
-    const interfaces = readFileSync('/proc/net/dev', 'utf8').match(/[^\s:]+(?=:)/g) ?? []
     return buildTableCommands(
       this.#table,
       { ...rules, closed, reserved, readyPorts },
       allowed,
-      interfaces,
+      listInterfaces(),
     )
   }
 
@@ -365,7 +436,7 @@ export class Firewall {
   /** Saves the state in the background, because a slow disk must not delay the start of a service. */
   #saveState(): void {
     const mayHaveTable = this.#loaded !== buildDeleteTableCommands(this.#table)
-    const next = { mayHaveTable, members: this.#members }
+    const next = { mayHaveTable, members: this.#members, networks: this.#tenants.networks }
     if (JSON.stringify(next) === JSON.stringify(this.#saved)) return
     this.#saved = next
     this.#file.write(next).catch((failure: unknown) => {
@@ -374,6 +445,10 @@ export class Firewall {
       this.#deps.log.warn({ reason: messageOf(failure) }, message)
     })
   }
+}
+
+function listInterfaces(): string[] {
+  return readFileSync('/proc/net/dev', 'utf8').match(/[^\s:]+(?=:)/g) ?? []
 }
 
 /** Returns the listening sockets that other hosts can reach. */

@@ -6,6 +6,7 @@ import type { Runtime, RuntimeEvents } from '../runtime.ts'
 import type { ServiceSpec } from '../spec.ts'
 
 interface CommandRunDeps extends Pick<Deps, 'clock' | 'log'> {
+  readonly beforeStart?: () => Promise<void> | undefined
   readonly createRuntime: (events: RuntimeEvents) => Runtime
 }
 
@@ -98,6 +99,7 @@ export class CommandRun {
       if (how === 'start') {
         if (this.#runtime.prepare)
           await this.#runtime.prepare(this.#spec, true, this.#startAbort.signal)
+        await this.#deps.beforeStart?.()
         await this.#runtime.start(this.#spec, this.#startAbort.signal)
       } else if ((await this.#runtime.adoptRunningInstance()) === undefined)
         this.#exit.resolve(this.#runtime.missedEnd ?? { code: 'exited', status: undefined })

@@ -121,7 +121,7 @@ export function toPublicAlert(active: ActiveAlert): Alert {
  */
 export function isSharedWithOtherHosts(alert: Pick<Alert, 'severity' | 'code' | 'labels'>): boolean {
   if (alert.labels.reason === HOST_CONDITION_REASON) return true
-  return isFault(alert) || alert.code === 'metadata-refused' || alert.code === 'no-limits'
+  return isFault(alert) || ['metadata-refused', 'connection-refused', 'no-limits'].includes(alert.code)
 }
 
 /**

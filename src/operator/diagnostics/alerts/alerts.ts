@@ -1,5 +1,6 @@
 /** Applies all rules to the facts, and combines the results into a single list of alerts. */
 import { bySeverity, isFault, memoize } from '../../../base/tools/index.ts'
+import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 import { findReplicas, type Replicas } from '../../../replicas/autoscaler/index.ts'
 import { findMatchingVirtualIps, findVirtualIpProblems } from './addresses.ts'
 import { type ActiveAlert, makeAlert } from './alert.ts'
@@ -92,6 +93,11 @@ export function findAlertsForSearchTerm(facts: Facts): {
   ]
   const isAboutRequests = ({ code, labels }: ActiveAlert) =>
     FAILED_REQUEST_CODES.includes(code) && labels.pools.some(pool => servedPools.includes(pool))
+  const isAboutConnections = ({ code, labels }: ActiveAlert) =>
+    code === 'connection-refused' &&
+    [searchTerm ?? '', ...cases.flatMap(listCasePools)]
+      .map(getApplicationPrefix)
+      .includes(labels.subject)
   const hidesServers = ({ code }: ActiveAlert) => LOST_VISIBILITY_CODES.includes(code)
   const alerts = removeDuplicateAlerts(
     [
@@ -103,6 +109,7 @@ export function findAlertsForSearchTerm(facts: Facts): {
       ...cases.flatMap(caseAlerts),
       ...raised.filter(isNamed),
       ...[...raised, ...facts.reported].filter(isAboutRequests),
+      ...[...raised, ...facts.reported].filter(isAboutConnections),
       ...findMatchingVirtualIps(facts).flatMap(address =>
         makeAlerts(facts, ...findVirtualIpProblems(address, facts)),
       ),

@@ -17,6 +17,7 @@ interface FallbackNotifierDeps {
   readonly eventLog: Pick<EventLog, 'append'>
   /** Returns the current value of the `notify` setting. */
   readonly command: () => string | undefined
+  readonly commandSecrets: () => readonly string[]
   /** Returns the secrets that must not appear in the command's error messages. */
   readonly secrets: () => readonly string[]
 }

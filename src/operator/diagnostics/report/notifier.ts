@@ -22,6 +22,7 @@ import {
   type Clock,
   isFault,
   type Log,
+  moveSecretsToEnvironment,
   runHook,
   say,
   sleep,
@@ -66,6 +67,8 @@ interface NotifierDeps {
   readonly command: () => string | undefined
   /** Returns the secrets that must not appear in the command's error messages. */
   readonly secrets: () => readonly string[]
+  /** Returns the secrets that the command may contain. It gets them as environment variables instead. */
+  readonly commandSecrets?: () => readonly string[] | undefined
   /** Builds the summary of the given alerts, with an up-to-date request count. Never rejects. */
   readonly summaryOf: (alerts: readonly Alert[]) => Promise<Summary>
   /**
@@ -370,7 +373,9 @@ export class Notifier {
   ): Promise<string | undefined> {
     const { clock, eventLog, node } = this.#deps
     const { status, summary, detail } = message
+    const moved = moveSecretsToEnvironment(command, this.#deps.commandSecrets?.() ?? [])
     const env = {
+      ...moved.env,
       NOTIFY_STATUS: status,
       NOTIFY_STATUS_BEFORE: before,
       NOTIFY_NODE: node,
@@ -383,7 +388,10 @@ export class Notifier {
     const input = `${JSON.stringify({ text, node, ...message })}\n`
     const startedMs = clock.nowMs()
     const secrets = this.#deps.secrets()
-    const problem = await runHook({ command, env, secrets, input, signal: this.#stopped.signal }, clock)
+    const problem = await runHook(
+      { command: moved.command, env, secrets, input, signal: this.#stopped.signal },
+      clock,
+    )
     const tookMs = Math.round(clock.nowMs() - startedMs)
     const record = { actor: NOTIFY, command: `${status}: ${summary}`, outcome: problem ?? 'done' }
     if (!this.#stopped.signal.aborted) eventLog.append({ kind: 'command', ...record, tookMs })

@@ -65,6 +65,7 @@ export interface ReporterDeps {
     readonly run_dir: string
     readonly state_dir: string
     readonly notify?: string | undefined
+    readonly notifySecrets?: readonly string[]
     readonly secrets: readonly string[]
     readonly dashboard: Pick<HealthReport, 'name' | 'colour'>
   }
@@ -176,6 +177,7 @@ export class Reporter {
       node: serf.local().name,
       file: new StateFile(join(config().state_dir, 'notified.json'), NOTIFIED),
       command: () => config().notify,
+      commandSecrets: () => config().notifySecrets,
       secrets: () => config().secrets,
       summaryOf: alerts => this.#buildSummary(alerts),
       serversSummary: () => this.#serversSummary,

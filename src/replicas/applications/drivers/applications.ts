@@ -14,7 +14,11 @@ import type { EventLog } from '../../../base/event-log/index.ts'
 import { type ApplicationReport, NotFoundError } from '../../../cluster/api/index.ts'
 import type { LeaseReport } from '../responses.ts'
 import type { SharedState, Table } from '../../../cluster/state/index.ts'
-import { getApplicationPrefix, getCompletedDeployNumber } from '../../../cluster/tags/index.ts'
+import {
+  getApplicationPrefix,
+  getCompletedDeployNumber,
+  getRunningDeployNumber,
+} from '../../../cluster/tags/index.ts'
 import type { Serf } from '../../../gossip/serf/index.ts'
 import type { NodeTags } from '../../../host/announce/index.ts'
 import type { Supervisor } from '../../../host/supervisor/index.ts'
@@ -31,6 +35,7 @@ import {
 } from './application-files.ts'
 import { killLeftoverProcesses } from './leftovers.ts'
 import {
+  addsRestrictions,
   listDomainChanges,
   type ReleaseSet,
   readOldAndNextReleases,
@@ -196,6 +201,11 @@ export class Applications {
     return { took, deploy, isOutdated: took < deploy, isDeploying: hasLease }
   }
 
+  /** Returns true for the name of an application, unless its last deploy has removed it. */
+  hasServicesInCluster(name: string): boolean {
+    return APPLICATION_NAME.test(name) && this.#inCluster.get(name)?.release !== EMPTY_RELEASE
+  }
+
   /** Returns true while this host is testing the service for a deploy that is in progress. */
   isTesting(service: string): boolean {
     return this.#all.get(getApplicationPrefix(service))?.tries.includes(service) === true
@@ -270,6 +280,11 @@ export class Applications {
    */
   reload(name: string): Promise<void> {
     return this.#getOrOpen(name).reload()
+  }
+
+  /** @throws any error from `Application.forget` */
+  forget(name: string): Promise<void> {
+    return this.#getOrOpen(name).forget()
   }
 
   /**
@@ -439,6 +454,14 @@ export class Applications {
           saved,
           this.#inCluster.get(name)?.number ?? 0,
         ),
+      isServed: number =>
+        serf
+          .members()
+          .some(member => member.status === 'alive' && getRunningDeployNumber(member, name) === number),
+      addsRestrictions: (...ids) => {
+        const [next, old] = ids.map(id => readReleaseIfAny(stateDir, name, id))
+        return next !== undefined && old !== undefined && addsRestrictions(next, old)
+      },
       isReadable: () => findReadProblem(stateDir, name) === undefined,
       save: saved => file.write(saved),
       apply: async (releaseSet, user) => {

@@ -53,6 +53,7 @@ import { ContainerLog } from './container-log.ts'
 import { toDockerHealthTest } from './create-options.ts'
 import { readProcessCgroups, watchCgroup } from './cgroup.ts'
 import { findContainerIp, parseRecordLabel } from './containers.ts'
+import { ensureNetwork } from './networks.ts'
 import { toDeclaredPaths, ReplicaContainers } from './replica-containers.ts'
 import { findDataInVolumes, classifyLayerFiles } from './container-data.ts'
 
@@ -161,6 +162,8 @@ export class ContainerRuntime implements Runtime {
       if (hasNewConfig && former?.Image !== image) former = undefined
     }
     this.#previousContainer = former
+    // The firewall has to know the networks before the container starts.
+    for (const network of spec.networks ?? []) await ensureNetwork(this.#docker, network)
     const { port = spec.port, published } = (former && parseRecordLabel(former)) ?? {}
     const ports = [port ?? [], (published ?? []).map(({ outside }) => outside)].flat()
     const areFree = () =>

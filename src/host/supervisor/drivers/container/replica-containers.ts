@@ -21,7 +21,6 @@ import {
   removeContainer,
 } from './containers.ts'
 import { listNetworkAliases, buildCreateOptions } from './create-options.ts'
-import { ensureNetwork } from './networks.ts'
 import { findDataInVolumes, classifyLayerFiles } from './container-data.ts'
 
 /**
@@ -191,7 +190,6 @@ async function createContainer(
   name: string,
   body: object,
 ): Promise<string> {
-  for (const network of spec.networks ?? []) await ensureNetwork(docker, network)
   const { Id } = await docker.requestJson('POST', '/containers/create', Created, {
     query: { name },
     body,

@@ -100,7 +100,7 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
   const layer =
     writableLayer === undefined
       ? undefined
-      : enterLayer(writableLayer, { uid: account.uid, noNewPrivileges })
+      : enterLayer(writableLayer, { uid: account.uid, noNewPrivileges, hostPaths: spec.host_paths })
   const variables = {
     ...DEFAULT_VARIABLES,
     ...process.env,

@@ -11,8 +11,7 @@
  *
  * The process runs in its own mount namespace, where the layer's `current` is mounted at
  * `APPLICATION/current`. All processes of an application therefore use the same path, but each can only
- * reach its own layer. The namespace also hides the parts of the host that a container can't see by
- * default (docs/decisions/0072).
+ * reach its own layer. `host-view.ts` decides what else the namespace contains.
  */
 import { execFileSync } from 'node:child_process'
 import {
@@ -25,7 +24,8 @@ import {
   statSync,
 } from 'node:fs'
 import { basename, dirname, resolve } from 'node:path'
-import { shellQuote, findSystemProgram } from '../../../../base/tools/index.ts'
+import { findSystemProgram } from '../../../../base/tools/index.ts'
+import { buildEnterScript, DBUS } from './host-view.ts'
 
 /**
  * The range of group IDs for writable layers. These groups have no names, and Debian doesn't allocate
@@ -37,19 +37,7 @@ export const LAYER_GIDS = { first: 60_400, firstWithoutMetadata: 60_578, last: 6
 
 /** The host directories that every user can write to. */
 const TEMPORARY_DIRECTORIES = ['/tmp', '/var/tmp', '/run/lock']
-/**
- * The D-Bus directory is hidden from a layer's processes, because systemd exposes the command lines of
- * all processes over D-Bus. A malicious process could also ask systemd to start a process outside its
- * layer. `/var/spool/cron` is hidden too, because a crontab could also start such a process.
- */
-const DBUS = '/run/dbus'
-const HIDDEN_DIRECTORIES = ['/home', '/root', '/run/user', '/dev/mqueue', '/var/spool/cron', DBUS]
 const PHP_SESSIONS = '/var/lib/php/sessions'
-/**
- * The size of /dev/shm, as a share of the host's memory. Docker's default of 64 MB is too small for
- * Chromium.
- */
-const SHM_SIZE = '25%'
 
 const MOUNT_MS = 30_000
 const MOUNT = `mountpoint -q "$0/current/app" ||
@@ -62,6 +50,7 @@ interface LayerUser {
    * files.
    */
   readonly noNewPrivileges: boolean
+  readonly hostPaths: readonly string[] | undefined
 }
 
 interface EnteredLayer {
@@ -79,27 +68,22 @@ interface EnteredLayer {
 /**
  * Returns the command prefix, group and environment variables needed to run a command in a layer. Also
  * mounts the layer if it isn't mounted yet, for example after a reboot.
- * @throws any error from `mountLayer`
+ * @throws any error from `mountLayer` or `buildEnterScript`
  */
 export function enterLayer(path: string, user: LayerUser): EnteredLayer {
   const layer = realpathSync(path)
   const applicationDirectory = resolve(path, '../..')
   mountLayer(layer)
-  const mounts = [
-    ['--rbind', `${layer}/current`, `${applicationDirectory}/current`],
-    [
-      '--rbind',
-      `${existsSync(`${layer}/data`) ? layer : applicationDirectory}/data`,
-      `${applicationDirectory}/data`,
-    ],
-    ...buildIsolationMounts(layer, user),
-  ]
-  const lines = mounts.map(words =>
-    [findSystemProgram('mount'), '-n', ...words].map(shellQuote).join(' '),
-  )
+  tryCreateDirectory(DBUS, 0o755) // Create it so it can be hidden, in case apt installs D-Bus later.
+  const script = buildEnterScript({
+    applicationDirectory,
+    own: listOwnDirectories(layer, realpathSync(applicationDirectory), user.uid),
+    hostPaths: user.hostPaths,
+    isReadOnly: user.noNewPrivileges,
+  })
   const unshare = [findSystemProgram('unshare'), '--mount', '--ipc', '--propagation=slave']
   return {
-    command: [...unshare, '/bin/sh', '-ec', [...lines, 'exec "$@"'].join('\n'), 'muster'],
+    command: [...unshare, '/bin/sh', '-ec', script, 'muster'],
     gid: statSync(layer).gid,
     env: {
       HOME: `${applicationDirectory}/current/home`,
@@ -156,31 +140,20 @@ export function resolvePhpSessionsDirectory(application: string): string | undef
 }
 
 /**
- * Returns the arguments for the `mount` commands that hide the host and other applications from a
- * process. A directory that contains the layer itself isn't hidden.
+ * Maps the paths that a process writes to, to the directories behind them. A temporary directory that
+ * contains the layer itself isn't replaced.
  */
-function buildIsolationMounts(layer: string, { uid, noNewPrivileges }: LayerUser): string[][] {
-  tryCreateDirectory(DBUS, 0o755) // Create it so it can be hidden, in case apt installs D-Bus later.
-  const present = (...directories: string[]) =>
-    directories.filter(
-      directory => existsSync(directory) && !layer.startsWith(`${realpathSync(directory)}/`),
-    )
+function listOwnDirectories(layer: string, application: string, uid: number): Record<string, string> {
   const tmp = `${layer}/current/tmp`
-  const fresh = (type: string, options: string) => ['-t', type, '-o', `nosuid,nodev,${options}`, type]
-  return [
-    [...fresh('proc', 'noexec,hidepid=invisible'), '/proc'],
-    ...present('/dev/shm').map(directory => [...fresh('tmpfs', `size=${SHM_SIZE}`), directory]),
-    ...present(...HIDDEN_DIRECTORIES).map(directory => [...fresh('tmpfs', 'ro,mode=755'), directory]),
-    ...present(...TEMPORARY_DIRECTORIES).map(directory => ['--bind', tmp, directory]),
-    ...present(PHP_SESSIONS).map(directory => [
-      '--bind',
-      prepareSessionsDirectory(layer, uid) ?? tmp,
-      directory,
-    ]),
-    // The read-only remount only affects the root mount, so a disk that the operator has mounted for
-    // the application stays writable.
-    ...(noNewPrivileges ? [['-o', 'remount,bind,ro', '/']] : []),
-  ]
+  const temporary = TEMPORARY_DIRECTORIES.filter(existsSync).map(path => realpathSync(path))
+  return {
+    ...Object.fromEntries(temporary.map(path => [path, layer.startsWith(`${path}/`) ? path : tmp])),
+    ...(existsSync(PHP_SESSIONS) && {
+      [realpathSync(PHP_SESSIONS)]: prepareSessionsDirectory(layer, uid) ?? tmp,
+    }),
+    [`${application}/current`]: `${layer}/current`,
+    [`${application}/data`]: `${existsSync(`${layer}/data`) ? layer : application}/data`,
+  }
 }
 
 function prepareSessionsDirectory(layer: string, uid: number): string | undefined {
