@@ -9,7 +9,6 @@
 # An example Dockerfile for an application that has no npm dependencies:
 #   FROM muster
 #   COPY . /app
-#   ENV MUSTER_USER=nobody
 #   CMD ["node", "/app/server.js"]
 #
 # To add the agent to another image with glibc, such as node:26-slim or python:3-slim, copy the lines of the `agent`

@@ -17,11 +17,15 @@ const VARIABLES = new Map<string, Pick<Setting, 'path' | 'kind'>>([
 
 export const COMMAND_VARIABLES: readonly string[] = [...VARIABLES.keys()]
 
-/** Returns the default port and pool of the service that runs the command after `--`. */
-export function buildCommandServiceDefaults(command: readonly string[], { PORT }: Variables): object {
+/** Returns the default port, pool and user of the service that runs the command after `--`. */
+export function buildCommandServiceDefaults(
+  command: readonly string[],
+  { PORT }: Variables,
+  user: string | undefined,
+): object {
   if (command.length === 0) return {}
   const port = Number(PORT) || 3000
-  return { services: { [COMMAND_SERVICE]: { pool: 'web', port } } }
+  return { services: { [COMMAND_SERVICE]: { pool: 'web', port, ...(user !== undefined && { user }) } } }
 }
 
 /**

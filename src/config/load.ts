@@ -47,6 +47,8 @@ export interface ConfigInput {
    * `CMD`.
    */
   readonly command?: readonly string[]
+  /** The user that runs `command`, unless `MUSTER_USER` or a file names one. Default: the agent's user. */
+  readonly commandUser?: string
   /** Returns the contents of a configuration file. By default, the file is read from disk. */
   readonly textOf?: (path: string) => string
   /**
@@ -196,7 +198,7 @@ function readOperatorSources(input: ConfigInput, host: HostAccess) {
   const env = withDockerSecrets(input.env ?? {}, host, problems)
   const isLikeSerf = files.length === 0 && command.length === 0
   const defaults = {
-    ...buildCommandServiceDefaults(command, env),
+    ...buildCommandServiceDefaults(command, env, input.commandUser),
     ...(input.dirs && { state_dir: input.dirs.state, run_dir: input.dirs.run }),
     // An agent that is started without a configuration file or a command acts as a replacement for
     // HashiCorp's Serf. Serf has no port for API requests from other agents, so that port is off by

@@ -13,5 +13,4 @@ COPY muster.yaml ask-scaler.js /etc/muster/
 
 FROM muster AS web
 COPY app.js /app/
-ENV MUSTER_USER=nobody
 CMD ["node", "/app/app.js"]

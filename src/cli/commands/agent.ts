@@ -13,6 +13,7 @@ import type { Agent } from '../../agent/index.ts'
 import {
   formatAddress,
   isContainerMainProcess,
+  isRoot,
   messageOf,
   printable,
   stopOwnUnit,
@@ -92,6 +93,8 @@ For all settings and their environment variables, see docs/reference/configurati
         command: program,
         notificationFd,
         ...(dirs && { dirs }),
+        // An application that runs as the agent's user could read the cluster key.
+        ...(isContainerMainProcess() && isRoot() && { commandUser: 'nobody' }),
       })
       process.exit() // open handles could keep the process alive
     },
