@@ -137,7 +137,7 @@ const SAMPLES: Readonly<Record<string, { readonly set: unknown; readonly beside?
   'old_workers.max_age': { set: '7m' },
   'extra.global': { set: 'log 127.0.0.1 local0' },
   'extra.defaults': { set: 'option httplog' },
-  'extra.stats': { set: 'stats auth admin:password' },
+  'extra.stats': { set: 'stats auth admin:password', beside: { stats: '127.0.0.1:1999' } },
   'extra.frontends.<name>': { set: 'http-request deny if { path /admin }' },
   'extra.pools.<name>': { set: 'server sorry 10.0.0.99:80 backup' },
   plain_pool: { set: 'api' },

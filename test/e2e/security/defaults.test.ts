@@ -1,9 +1,22 @@
 /** Tests that the default settings expose neither the load balancer nor the agent's secrets. */
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
 import { expect, test } from 'vitest'
 import { MUSTER, programPath } from '../../harness/programs.ts'
-import { Tier } from '../../harness/tier.ts'
+import { LONG_TIMEOUT_CHECK, Tier, untilReady } from '../../harness/tier.ts'
 
 const KEY = Buffer.alloc(32, 7).toString('base64')
+
+test('a load balancer has no statistics page by default, and still reports its servers (S83)', async () => {
+  await using tier = await Tier.open()
+  const frontends = { http: { bind: new URL(tier.site).host, pool: 'web' } }
+  const pools = { web: { check: LONG_TIMEOUT_CHECK } }
+  const balancer = tier.muster('lb', 1, { balancer: { frontends, pools } })
+  tier.backend('web-2', 2)
+  await untilReady(balancer, ['web-2'])
+  expect((await fetch(tier.site)).status).toBe(200)
+  expect(readFileSync(join(balancer.directory, 's/haproxy.cfg'), 'utf8')).not.toContain('stats enable')
+})
 
 test.for([
   ['nobody by default, and cannot read the cluster key', {}, 'nobody 0'],

@@ -59,7 +59,6 @@ for address in $(ss -tulpnH | grep -E "pid=($(pgrep -d '|' -f 'muster agent|^hap
   case ${address##*:} in
     80 | 443) ;; # the site
     7946) ;;     # gossip, which the intruder's agent already tried above
-    1936) refused st=DENY "! curl -si -d 's=%231&action=maint&b=web' http://$address/" ;; # anyone may read the statistics
     7947) refused 'curl: \((1|52|56)\)' "curl -sS -m 20 http://$address/v1/members" ;;
     *) for path in v1/status v1/members metrics; do refused 'error: 401' "curl -fsS -m 20 http://$address/$path"; done ;;
   esac

@@ -403,8 +403,10 @@ export const BALANCER_KEYS = {
     .describe("Where Muster writes HAProxy's configuration file. Default: `<state_dir>/haproxy.cfg`."),
   stats: z
     .union([z.literal(false), address(1936)], 'must be false or an address such as 127.0.0.1:1936')
-    .prefault('127.0.0.1:1936')
-    .describe("The address of HAProxy's statistics page, or `false` to turn the page off."),
+    .default(false)
+    .describe(
+      "Serves HAProxy's statistics page at this address, such as `127.0.0.1:1936`. Anyone who can connect to the address sees the names and traffic of all pools, unless you set a password in `extra.stats`.",
+    ),
   access_log: z
     .union([z.boolean(), z.literal('syslog'), path], 'must be true, false, syslog or a path')
     .default(true)
@@ -457,7 +459,7 @@ export const BALANCER_KEYS = {
       'Extra lines for the `defaults` section that applies to HTTP frontends and pools.',
     ),
     stats: extraLines.describe(
-      'Extra lines for the statistics page, such as `stats auth admin:PASSWORD`.',
+      'Extra lines for the statistics page, such as `stats auth admin:PASSWORD`. They apply only if `stats` is set.',
     ),
     frontends: mapOf(extraLines)
       .default({})
