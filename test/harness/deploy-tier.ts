@@ -166,8 +166,8 @@ export class DeployTier implements AsyncDisposable {
   }
 
   /** Restarts a host's agent after it has exited. */
-  startAgent(host: number): TierAgent {
-    this.#agents.set(host, this.tier.startAgain(`host-${host}`, host))
+  startAgent(host: number, env: Record<string, string> = {}): TierAgent {
+    this.#agents.set(host, this.tier.startAgain(`host-${host}`, host, env))
     return this.agent(host)
   }
 

@@ -194,3 +194,21 @@ test("two simultaneous deploys take turns, and two applications can't affect eac
   const ran = await fleet.muster('blog', ['run', 'web', '--', 'sh', '-c', spy])
   expect(ran.output).toMatch(/^application blog\nls: .*Permission denied\n$/)
 })
+
+test("neither an application nor its build gets the agent's environment variables (S83)", async () => {
+  await using fleet = await openShop([1])
+  const { tier } = fleet
+  await tier.signal('host-1', 'USR2')
+  await fleet.agent(1).process.exited
+  const agent = fleet.startAgent(1, { DNS_TOKEN: 'planted', TZ: 'Europe/Zurich' })
+  await eventually(() => agent.status(), Boolean)
+  const command = 'env | grep -hE "^(DNS_TOKEN|TZ)=" built -; echo end; exec sleep 600'
+  fleet.configure('shop', [1], { jobs: { build: 'env >built', command } })
+  await deploy(fleet)
+  const { output } = await eventually(
+    () => fleet.muster('shop', ['logs', 'jobs']),
+    ({ output }) => /\bend$/m.test(output),
+  )
+  expect(output).toContain('TZ=Europe/Zurich')
+  expect(output).not.toContain('planted')
+})

@@ -207,6 +207,9 @@ function wrapBuildCommand(settings: Partial<ServiceSpec>, { application, layer, 
     oomScore: OOM_SCORES.build,
     label: BUILD_LABEL,
     cpuWeight: 10,
+    // This process belongs to the SSH session, not to the agent. Its environment has the host's proxy and
+    // package mirrors from /etc/environment.
+    inherited: process.env,
   })
   return { argv: [findSystemProgram('nice'), '-n', '10', file, ...args], env: options.env }
 }

@@ -31,6 +31,8 @@ interface CommandOptions {
    */
   readonly label?: string
   readonly cpuWeight?: number
+  /** The environment variables that the command inherits. Default: see `selectInheritedVariables`. */
+  readonly inherited?: NodeJS.ProcessEnv
 }
 
 /**
@@ -38,6 +40,9 @@ interface CommandOptions {
  * otherwise buffers output that goes to a file, and loses the buffered lines when it is stopped.
  */
 const DEFAULT_VARIABLES = { PYTHONUNBUFFERED: '1' }
+/** Matches the environment variables that an application inherits. They describe the host, and hold no secret. */
+const HOST_VARIABLE =
+  /^(PATH|HOME|USER|LOGNAME|TZ|LANG|LANGUAGE|LC_[A-Z]+|TERM|NODE_EXTRA_CA_CERTS|SSL_CERT_(FILE|DIR))$/
 /**
  * A shell wrapper that changes to the directory given as its first argument, and then runs the
  * remaining arguments as a command.
@@ -83,9 +88,10 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
     ...(port !== undefined && { PORT: String(port) }),
     ...mergeEnvVariables(spec),
   }
+  const inherited = overrides.inherited ?? selectInheritedVariables(spec)
   if (user === undefined) {
     const [file = '', ...args] = [...withLimits, ...argv]
-    const env = { ...DEFAULT_VARIABLES, ...process.env, ...serviceVariables }
+    const env = { ...DEFAULT_VARIABLES, ...inherited, ...serviceVariables }
     return {
       file,
       args,
@@ -103,7 +109,7 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
       : enterLayer(writableLayer, { uid: account.uid, noNewPrivileges, hostPaths: spec.host_paths })
   const variables = {
     ...DEFAULT_VARIABLES,
-    ...process.env,
+    ...inherited,
     HOME: home,
     USER: name,
     LOGNAME: name,
@@ -136,6 +142,16 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
     uid: account.uid,
     options: { detached: true, env: Object.fromEntries(packed) },
   }
+}
+
+/**
+ * Returns the part of this process's environment that a service inherits. A deployed application gets
+ * almost none of it, because the agent's environment can hold tokens for DNS providers and service
+ * registries. Other services get all of it, because that is how a container is configured.
+ */
+function selectInheritedVariables({ application }: ServiceSpec): NodeJS.ProcessEnv {
+  if (application === undefined) return process.env
+  return Object.fromEntries(Object.entries(process.env).filter(([name]) => HOST_VARIABLE.test(name)))
 }
 
 /**
