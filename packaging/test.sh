@@ -109,10 +109,28 @@ apt_get install /mnt/next.deb || fail 'apt install'
 systemctl start muster
 until_well
 
-say 'muster leave lasts: systemd does not start the agent again'
-muster leave --force --reason test >/dev/null 2>&1 || fail 'muster leave'
-sleep 2 # RestartSec is 0.1 s
-[ "$(agent)" = 0 ] || fail 'the agent runs again'
+# Runs `muster leave` with an agent whose `systemctl` is as slow as on an overloaded host.
+leave() { # leave LINES_OF_THE_UNIT
+  mkdir -p /run/systemd/system/muster.service.d /opt/slow
+  printf '#!/bin/sh\nsleep 3\nexec /bin/systemctl "$@"\n' >/opt/slow/systemctl
+  chmod 755 /opt/slow/systemctl
+  printf '[Service]\n%b\nEnvironment=PATH=/opt/slow:%s\n' "$1" "$PATH" >/run/systemd/system/muster.service.d/slow.conf
+  systemctl daemon-reload
+  systemctl stop muster
+  systemctl start muster
+  until_well
+  old=$(agent)
+  muster leave --force --reason test >/dev/null 2>&1 || fail 'muster leave'
+  while [ "$(agent)" = "$old" ]; do sleep 0.2; done
+  sleep 2 # RestartSec is 0.1 s
+  [ "$(systemctl is-active muster)" = inactive ] || fail "the unit is $(systemctl is-active muster)"
+  rm -r /run/systemd/system/muster.service.d /opt/slow
+  systemctl daemon-reload
+}
+say 'after muster leave, the agent stays off even if systemctl is slow (P51)'
+leave ''
+say 'it also stays off under a unit that restarts it after every exit status (P51)'
+leave 'Environment=\nRestartPreventExitStatus=\nSuccessExitStatus='
 systemctl start muster
 until_well
 

@@ -159,7 +159,7 @@ async function runAgent(
       await agent.ended
     }
     if (agent.failure !== undefined) signals.exitCode = toShellExitCode(agent.failure)
-    if (agent.isLeaving) await stopOwnUnit()
+    if (agent.isLeaving) return (await preventRestart(env, log)) ?? signals.exitCode
   } catch (failure) {
     const isEndedBySignal = startupAbort.signal.aborted
     if (!isEndedBySignal) throw failure
@@ -168,6 +168,24 @@ async function runAgent(
     await syslog?.close()
   }
   return signals.exitCode
+}
+
+/**
+ * Keeps systemd from restarting an agent that has left the cluster. `muster.service` names an exit status
+ * for this purpose. A unit that names none may restart the agent after any status, so it is stopped.
+ * @returns the status with which the agent must exit, if the unit names one
+ */
+async function preventRestart(env: NodeJS.ProcessEnv, log: ProcessLog): Promise<number | undefined> {
+  const status = Number(env['MUSTER_EXIT_STATUS_AFTER_LEAVE'])
+  if (Number.isInteger(status) && status > 0) return status
+  try {
+    await stopOwnUnit()
+  } catch (failure) {
+    const message =
+      'the agent left the cluster, but cannot stop its systemd unit, so systemd may restart it. Stop the unit with systemctl stop'
+    log.warn({ reason: messageOf(failure) }, message)
+  }
+  return undefined
 }
 
 /**

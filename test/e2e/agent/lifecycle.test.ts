@@ -290,3 +290,19 @@ test.concurrent('a load balancer with a broken template starts with the last goo
   )
   expect(await ask(tier.site)).toBe('web-2')
 })
+
+test.concurrent('after muster leave, the agent exits with a status that its systemd unit does not restart (P51)', async () => {
+  await using tier = await Tier.open()
+  const unit = readFileSync(join(MUSTER, '../../examples/service-managers/muster.service'), 'utf8')
+  const assignments = [...unit.matchAll(/^Environment=(\w+)=(.*)$/gm)]
+  const env = Object.fromEntries(assignments.map(([, name, value]) => [name, value]))
+  const leaving = tier.muster('a', 1, {}, env)
+  const replaced = tier.muster('b', 2, {}, env)
+  for (const agent of [leaving, replaced]) await agent.process.untilOutput('the agent is up')
+  await tier.ask(leaving, 'leave')
+  const status = await leaving.process.exited
+  expect(unit).toContain(`\nRestartPreventExitStatus=${status}\n`)
+  expect(unit).toContain(`\nSuccessExitStatus=${status}\n`)
+  await tier.signal('b', 'USR2')
+  expect(await replaced.process.exited).toBe(0)
+})

@@ -15,12 +15,13 @@ export async function isUnitRestarting(): Promise<boolean> {
 }
 
 /**
- * Stops this process's systemd unit, so that `Restart=always` doesn't restart the agent after it leaves
- * the cluster.
+ * Stops this process's systemd unit, if it has one. There is no time limit, because a unit with
+ * `Restart=always` would restart a process that gave up and exited.
+ * @throws if systemd refuses the request, for example because this process isn't root
  */
 export async function stopOwnUnit(): Promise<void> {
   const unit = findOwnUnit()
-  if (unit !== undefined) await systemctl('stop', '--no-block', unit)
+  if (unit !== undefined) await promisify(execFile)('systemctl', ['stop', '--no-block', unit])
 }
 
 /** Returns the state of a unit, such as `failed`. Undefined if there is no such unit. */
