@@ -140,6 +140,33 @@ async function reloadsOf(agents: readonly TierAgent[]): Promise<unknown[]> {
   return await Promise.all(agents.map(async agent => (await agent.status()).balancer?.haproxy.reloads))
 }
 
+test('a domain is redirected to HTTPS while it waits for its certificate, and still gets one (S83)', async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier)
+  const ip = tier.ip(1)
+  const tls = { bind: `${ip}:443`, hosts: [NAME, 'plain.test'] }
+  const web = { domains: ['pool.test', 'http://plain.test'], check: LONG_TIMEOUT_CHECK }
+  const balancer = tier.muster('lb-1', 1, {
+    acme: authority.settings,
+    balancer: { frontends: { http: { bind: `${ip}:80`, pool: 'web', tls } }, pools: { web } },
+  })
+  tier.backend('web-2', 2)
+  await untilReady(balancer, ['web-2'])
+  const askPort80 = (host: string) =>
+    tier.exec('curl', '-so/dev/null', '-w%{http_code}', `-HHost: ${host}`, `http://${ip}/`)
+  const root = await authority.root()
+  for (const name of ['pool.test', NAME]) {
+    await expect(served(ip, root, name)).rejects.toThrow('self-signed')
+    expect(await askPort80(name), name).toBe('308')
+  }
+  expect(await askPort80('plain.test')).toBe('200')
+  await expect(tier.ask(balancer, 'why', NAME)).rejects.toThrow('certificate')
+
+  for (const name of ['pool.test', 'plain.test', NAME]) await authority.point(name, [1])
+  await tier.ask(balancer, 'apply')
+  await untilServed(ip, root)
+})
+
 test("two load balancers get their certificate behind a hosting provider's load balancer that uses the PROXY protocol", {
   tags: 'slow',
 }, async () => {

@@ -33,8 +33,22 @@ export function listPublicDomains(
   return [...new Set(names)].filter(name => PUBLIC_HOST.test(name)).sort()
 }
 
-/** Returns the domains that get a certificate, and a redirect to HTTPS. */
-export function listHttpsDomains(pools: Pools): string[] {
+/**
+ * Returns the domains among `certified` whose plain HTTP requests a frontend redirects to HTTPS, even
+ * before their certificates arrive. The exceptions are the domains that a pool lists as `http://NAME`,
+ * and those in `redirect_from`, which the pool redirects straight to their target.
+ */
+export function listRedirectedDomains(certified: readonly string[], pools: Pools): string[] {
+  const exceptions = Object.values(pools).flatMap(({ domains, redirect_from }) => [
+    ...(domains ?? []).filter(domain => domain.startsWith(PLAIN_HTTP_PREFIX)),
+    ...(redirect_from ?? []),
+  ])
+  const exempt = new Set(exceptions.map(domain => hostOf(domain)))
+  return certified.filter(host => !exempt.has(host))
+}
+
+/** Returns the pools' domains that get a certificate. */
+function listHttpsDomains(pools: Pools): string[] {
   const all = Object.values(pools).flatMap(({ domains }) => domains ?? [])
   return [...new Set(all.map(splitDomain).flatMap(({ host, isHttps }) => (isHttps ? host : [])))]
 }

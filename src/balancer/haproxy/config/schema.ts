@@ -360,7 +360,9 @@ const frontend = settings({
   ).describe('Terminates TLS in HAProxy.'),
   redirect_to_https: flag
     .default(false)
-    .describe('Redirects plain HTTP requests to the same URL with HTTPS, using status 308.'),
+    .describe(
+      'Redirects all plain HTTP requests to the same URL with HTTPS, using status 308. The domains in `tls.hosts` are redirected even without this setting.',
+    ),
   accept_proxy: flag
     .default(false)
     .describe(

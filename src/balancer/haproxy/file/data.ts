@@ -234,7 +234,7 @@ function frontendData(
     tls: frontend.tls !== null || binds.some(bind => / ssl( |$)/.test(bind)),
     redirectToHttps: frontend.redirect_to_https,
     /**
-     * ACL tests that match the pools' domains, which are redirected to HTTPS even without
+     * ACL tests that match the domains in `tls.hosts`, which are redirected to HTTPS even without
      * `redirectToHttps`.
      */
     httpsDomains: redirectAclTests(frontend, config),

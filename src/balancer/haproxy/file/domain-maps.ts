@@ -8,7 +8,7 @@
  */
 import { hostOf, memoize } from '../../../base/tools/index.ts'
 import { type BalancerConfig, ACME_LIST_PATTERN } from '../config/config.ts'
-import { findFrontendForDomains, listHttpsDomains } from '../config/domains.ts'
+import { findFrontendForDomains, listRedirectedDomains } from '../config/domains.ts'
 import type { FrontendSettings } from '../config/schema.ts'
 
 type Route = FrontendSettings['routes'][number]
@@ -88,8 +88,7 @@ export function challengeAclTests(config: BalancerConfig): string[] {
 
 /** Returns the ACL tests for the domains that a frontend redirects to HTTPS. */
 export function redirectAclTests(frontend: FrontendSettings, config: BalancerConfig): string[] {
-  const hosts = new Set(frontend.tls?.hosts)
-  const domains = listHttpsDomains(config.pools).filter(host => hosts.has(host))
+  const domains = listRedirectedDomains(frontend.tls?.hosts ?? [], config.pools)
   if (domains.length === 0 || !isDomainsFrontend(frontend, config)) return domains.map(buildHostAclTest)
   const inMap = `${HOST},map(${mapPath(config, 'https.map')}) -m str redirect`
   return [inMap, ...domains.filter(isWildcard).map(buildHostAclTest)]
@@ -110,7 +109,7 @@ const buildMapEntries = memoize((config: BalancerConfig): string => {
     each => splitRoutesAroundDomainMap(each, config).mapped,
   )
   const pools = new Map(routes.toReversed().map(({ host, pool }) => [host[0], pool])) // the first route wins
-  const redirected = new Set(listHttpsDomains(config.pools))
+  const redirected = new Set(listRedirectedDomains(listAcmeDomains(config), config.pools))
   const https = new Set(listAcmeDomains(config).filter(host => !isWildcard(host)))
   const lines = [
     ...[...pools].map(([host, pool]) => `# domains.map: ${host} ${pool}\n`),
