@@ -31,6 +31,9 @@ export function* planBackups(
   const copyHosts = new Map(
     members.map(member => [member, chooseCopyHost(application, dataHosts, member.label)]),
   )
+  const copyKeys = new Map(
+    members.map(member => [member, resolveCopyKey(site, member, copyHosts.get(member))]),
+  )
   for (const member of members) {
     const { label: host, agent } = member
     const { settings: before } = agent.backups
@@ -39,16 +42,19 @@ export function* planBackups(
     const hadData = site.volumes.some(known => known.host === host)
     if (hadData && listDataHosts(application).includes(host))
       yield* checkBackupHost(site, member, copyHost)
-    const pulled = [
-      // Keep copying the backups of hosts that this deploy doesn't reach, such as a skipped or lost
-      // host.
-      ...Object.entries(before?.sources ?? {}).filter(([ip]) =>
-        members.every(other => other.agent.ip !== ip),
-      ),
-      ...members
-        .filter(source => copyHosts.get(source) === host)
-        .map(source => [source.agent.ip, resolveBackupPassword(site, source)]),
-    ]
+    const mapSources = (
+      old: Readonly<Record<string, string>> | undefined,
+      valueOf: (source: Member) => string | undefined,
+    ) =>
+      Object.fromEntries([
+        // Keep copying the backups of hosts that this deploy doesn't reach, such as a skipped or lost
+        // host.
+        ...Object.entries(old ?? {}).filter(([ip]) => members.every(other => other.agent.ip !== ip)),
+        ...members
+          .filter(source => copyHosts.get(source) === host)
+          .map(source => [source.agent.ip, valueOf(source)]),
+      ])
+    const sourceKeys = mapSources(before?.sourceKeys, source => copyKeys.get(source))
     const settings: BackupSettings = JSON.parse(
       JSON.stringify({
         password: resolveBackupPassword(site, member),
@@ -59,7 +65,9 @@ export function* planBackups(
         // another host, keeps its old offsite credentials until the deploy has succeeded.
         offsite: mayUpload ? getOffsiteLocation(application) : before?.offsite,
         copyHost,
-        sources: Object.fromEntries(pulled),
+        copyKey: copyKeys.get(member),
+        sources: mapSources(before?.sources, source => resolveBackupPassword(site, source)),
+        sourceKeys: Object.values(sourceKeys).some(Boolean) ? sourceKeys : undefined,
         written: planWrittenFilesBackup(application, dataHosts, host),
       }),
     )
@@ -187,4 +195,25 @@ function* checkBackupHost(
 
 function resolveBackupPassword({ facts }: Pick<Site, 'facts'>, { label, agent }: Member): string {
   return agent.backups.password ?? saltedHash(facts.fresh.backupSeed, label)
+}
+
+/**
+ * Returns the key that a host shares with its backup host. The key lasts only as long as the same backup host
+ * still has it. A new key is derived from the labels of both hosts and a random seed that no host receives,
+ * so a former backup host can't compute it.
+ */
+function resolveCopyKey(
+  { facts, members }: Pick<Site, 'facts' | 'members'>,
+  { label, agent }: Member,
+  copyHost: string | undefined,
+): string | undefined {
+  if (copyHost === undefined) return undefined
+  const { copyHost: formerHost, copyKey } = agent.backups.settings ?? {}
+  const holder = members.find(each => each.label === copyHost)
+  const heldKey = holder?.agent.backups.settings?.sourceKeys?.[agent.ip]
+  // A backup host that this deploy doesn't reach couldn't receive a new key, and would stop copying.
+  const isKept = holder === undefined || (copyKey !== undefined && copyKey === heldKey)
+  return formerHost === copyHost && isKept
+    ? copyKey
+    : saltedHash(facts.fresh.backupSeed, [label, copyHost])
 }

@@ -73,10 +73,17 @@ export const BackupSettings = z.object({
   /** The label of the host that pulls this host's snapshots. */
   copyHost: text.optional(),
   /**
+   * The key with which this host and `copyHost` authenticate their requests for files. No other host gets it.
+   * If it is absent, because no deploy has reached both hosts since an upgrade, they use `password`.
+   */
+  copyKey: Password.optional(),
+  /**
    * The hosts whose snapshots this host pulls. Maps each host's address to the password of its
    * repository.
    */
   sources: z.record(text, Password),
+  /** The `copyKey` of each host in `sources` that has one. */
+  sourceKeys: z.record(text, Password).optional(),
   /**
    * Which of the files that were written outside the volumes are backed up. They may contain secrets, so
    * they only go to hosts that have the secrets of the service that wrote them. Absent if none are backed up.

@@ -259,6 +259,7 @@ async function useBackups(lb: string, ip: string): Promise<void> {
     password,
     exclude: [],
     include: [],
+    copyHost: 'other',
     sources: { '::2': password },
   })
   await ask(lb, 'POST /internal/backups', { application })

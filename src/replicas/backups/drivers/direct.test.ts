@@ -24,6 +24,7 @@ import { Tasks } from './tasks.ts'
 
 const { signal } = new AbortController()
 const PASSWORD = 'a'.repeat(32)
+const KEY = 'd'.repeat(32)
 const RELEASE = {
   hosts: { a: '::1', b: '::2' },
   volumes: [{ name: 'DATA_DIR', host: 'a', ip: '::1', generation: 1, users: [] }],
@@ -75,8 +76,8 @@ async function startSite({ hasBackupHost = true } = {}) {
     return { repository, volumes, run, exchange: new FileExchange(repository, settings, deps) }
   }
   const hosts = {
-    a: await makeHost('a', { offsite: bucket, ...(hasBackupHost && { copyHost: 'b' }) }),
-    b: await makeHost('b', { sources: { '::1': PASSWORD } }),
+    a: await makeHost('a', { offsite: bucket, ...(hasBackupHost && { copyHost: 'b', copyKey: KEY }) }),
+    b: await makeHost('b', { sources: { '::1': PASSWORD }, sourceKeys: { '::1': KEY } }),
   }
   /** Restores a snapshot on the backup host, and returns the text of its page. */
   const restore = async (snapshot: Snapshot | undefined, offsite?: typeof bucket) => {
@@ -134,7 +135,7 @@ test("the host with the data can neither delete nor change the backup host's sna
   await a.run(SNAPSHOT)
   await b.run(PULL)
   const [snapshot] = b.repository.catalog.snapshots
-  const request = { application: 'wiki', token: deriveToken('push', PASSWORD) }
+  const request = { application: 'wiki', token: deriveToken('push', KEY) }
   const change = (path: string, isUnlock: boolean, token = request.token) =>
     ask('b', 'POST /internal/backup-file', { ...request, token, path, isUnlock })
   const path = `snapshots/${snapshot?.id}`
@@ -143,7 +144,8 @@ test("the host with the data can neither delete nor change the backup host's sna
     `mkdir -p a/apps/wiki/backups/work/outgoing/{index,snapshots}; cd a/apps/wiki/backups/work/outgoing; echo junk | tee ${path} >${junk}`,
   )
   await expect(change(path, true)).rejects.toThrow('only a lock')
-  await expect(change(junk, false, deriveToken('pull', PASSWORD))).rejects.toThrow('does not match')
+  for (const token of [deriveToken('pull', KEY), deriveToken('push', PASSWORD)])
+    await expect(change(junk, false, token)).rejects.toThrow('does not match')
   await change(path, false)
   await change(junk, false)
   expect(await restore(snapshot)).toBe('first')

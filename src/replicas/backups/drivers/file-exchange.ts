@@ -2,7 +2,14 @@
 import { RefusedError, type RequestOf } from '../../../cluster/api/index.ts'
 import type { BackupSettings } from '../schema.ts'
 import { Inbox } from './inbox.ts'
-import { deriveToken, isValidToken, PIECE_TIMEOUT_MS, readPiece } from './pieces.ts'
+import {
+  copyKeyOf,
+  deriveToken,
+  isValidToken,
+  listSourceHosts,
+  PIECE_TIMEOUT_MS,
+  readPiece,
+} from './pieces.ts'
 import type { Repository } from './repository.ts'
 import type { TaskDeps } from './task.ts'
 
@@ -21,15 +28,18 @@ export class FileExchange {
     this.#deps = deps
   }
 
-  /** @throws RefusedError if the token matches no password, or NotFoundError */
+  /** @throws RefusedError if the token matches no key, or NotFoundError */
   read({ token, isOutgoing, ...piece }: RequestOf<'GET /internal/backup-file'>) {
     const { paths } = this.#repository
-    if (this.#settings && isValidToken(token, 'pull', this.#settings.password))
+    if (
+      this.#settings?.copyHost !== undefined &&
+      isValidToken(token, 'pull', copyKeyOf(this.#settings))
+    )
       return readPiece(isOutgoing ? paths.outgoing : paths.repository, piece)
     return readPiece(this.#findSender(token).inbox.directory, piece)
   }
 
-  /** @throws RefusedError if the token matches no password, or if the disk is too full */
+  /** @throws RefusedError if the token matches no key, or if the disk is too full */
   async changeInbox({
     application,
     token,
@@ -37,9 +47,9 @@ export class FileExchange {
     isUnlock,
   }: RequestOf<'POST /internal/backup-file'>): Promise<void> {
     const { peers, nodeAt } = this.#deps
-    const { ip, password, inbox } = this.#findSender(token)
+    const { ip, key, inbox } = this.#findSender(token)
     if (isUnlock) return inbox.unlock(path)
-    const request = { application, token: deriveToken('pull', password), isOutgoing: true }
+    const request = { application, token: deriveToken('pull', key), isOutgoing: true }
     await inbox.add(path, piece =>
       peers.ask(
         nodeAt(ip) ?? ip,
@@ -51,10 +61,10 @@ export class FileExchange {
   }
 
   #findSender(token: string) {
-    const sources = Object.entries(this.#settings?.sources ?? {})
-    const [ip, password] = sources.find(([, each]) => isValidToken(token, 'push', each)) ?? []
-    if (ip === undefined || password === undefined)
-      throw new RefusedError('the password does not match these backups. Deploy again, without --skip')
-    return { ip, password, inbox: new Inbox(this.#repository, ip, password) }
+    const sources = this.#settings ? listSourceHosts(this.#settings) : []
+    const sender = sources.find(({ key }) => isValidToken(token, 'push', key))
+    if (sender === undefined)
+      throw new RefusedError('the token does not match these backups. Deploy again, without --skip')
+    return { ...sender, inbox: new Inbox(this.#repository, sender.ip, sender.password) }
   }
 }

@@ -4,6 +4,7 @@ import { existsSync, readdirSync, statSync } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { NotFoundError } from '../../../cluster/api/index.ts'
 import { PIECE_BYTES } from '../routes.ts'
+import type { BackupSettings } from '../schema.ts'
 
 export interface Piece {
   readonly path: string
@@ -16,20 +17,42 @@ export interface Piece {
 export type ReadPiece = (piece: Piece) => Promise<{ size: number; base64: string }>
 
 /**
- * What a token allows: `pull` reads the repository that has the password, and `push` uses the inbox that
- * the repository's host has on its backup host.
+ * What a token allows: `pull` reads a host's repository, and `push` uses the inbox that the host has on its
+ * backup host.
  */
 type Purpose = 'pull' | 'push'
 
 export const PIECE_TIMEOUT_MS = 60_000
 
-/** Derives a token that proves that a host knows a repository's password, without revealing the password. */
-export function deriveToken(purpose: Purpose, password: string): string {
-  return createHmac('sha256', password).update(purpose).digest('hex')
+/** Returns the key that this host shares with its backup host. */
+export function copyKeyOf({ copyKey, password }: BackupSettings): string {
+  return copyKey ?? password
 }
 
-export function isValidToken(token: string, purpose: Purpose, password: string): boolean {
-  return timingSafeEqual(Buffer.from(token), Buffer.from(deriveToken(purpose, password)))
+/** A host whose snapshots this host copies. */
+export interface SourceHost {
+  readonly ip: string
+  /** Decrypts the host's repository and its inbox. Former backup hosts know it too. */
+  readonly password: string
+  /** The key that the host shares only with this host. */
+  readonly key: string
+}
+
+export function listSourceHosts({ sources, sourceKeys }: BackupSettings): SourceHost[] {
+  return Object.entries(sources).map(([ip, password]) => ({
+    ip,
+    password,
+    key: sourceKeys?.[ip] ?? password,
+  }))
+}
+
+/** Derives a token that proves that a host knows a key, without revealing the key. */
+export function deriveToken(purpose: Purpose, key: string): string {
+  return createHmac('sha256', key).update(purpose).digest('hex')
+}
+
+export function isValidToken(token: string, purpose: Purpose, key: string): boolean {
+  return timingSafeEqual(Buffer.from(token), Buffer.from(deriveToken(purpose, key)))
 }
 
 /**

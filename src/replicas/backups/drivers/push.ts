@@ -16,6 +16,8 @@ const FILE_TIMEOUT_MS = 600_000
 interface BackupHost {
   readonly peers: Pick<Peers, 'ask'>
   readonly node: string
+  /** The key that this host shares with the backup host. */
+  readonly key: string
 }
 
 export function isInInbox(
@@ -53,12 +55,12 @@ export async function withInbox<T>(
 
 function connect(
   repository: Repository,
-  { peers, node }: BackupHost,
+  { peers, node, key }: BackupHost,
   signal: AbortSignal,
 ): RemoteFiles {
   const request = {
     application: repository.application,
-    token: deriveToken('push', repository.location.password),
+    token: deriveToken('push', key),
   }
   return {
     read: piece =>

@@ -15,7 +15,13 @@ import type { BackupSettings, Location, Snapshot } from '../schema.ts'
 import { NO_ROOM } from '../sentences.ts'
 import { Inbox } from './inbox.ts'
 import { Offsite } from './offsite.ts'
-import { deriveToken, type Piece, PIECE_TIMEOUT_MS } from './pieces.ts'
+import {
+  deriveToken,
+  listSourceHosts,
+  type Piece,
+  PIECE_TIMEOUT_MS,
+  type SourceHost,
+} from './pieces.ts'
 import { pullSnapshot } from './pull.ts'
 import type { Repository } from './repository.ts'
 import { LOW_PRIORITY, RESTIC } from './restic.ts'
@@ -104,10 +110,10 @@ export class Tasks {
         ),
       ),
       ...volumes.flatMap(volume => {
-        const password = sources[volume.ip ?? '']
+        const source = listSourceHosts(settings).find(({ ip }) => ip === volume.ip)
         const findLatest = () => this.#findLatestBackup(volume)
-        return password
-          ? copy('pull', volume, findLatest, context => this.#pull(volume, password, context))
+        return source
+          ? copy('pull', volume, findLatest, context => this.#pull(volume, source, context))
           : []
       }),
       ...(offsite
@@ -162,7 +168,7 @@ export class Tasks {
 
   async #pull(
     volume: Volume,
-    password: string,
+    { password, key }: SourceHost,
     { signal, extendTimeout, withDiskLimit }: RunContext,
   ): Promise<undefined> {
     const { peers, nodeAt, clock, log } = this.#deps
@@ -201,7 +207,7 @@ export class Tasks {
       })
       return
     }
-    const request = { application, token: deriveToken('pull', password) }
+    const request = { application, token: deriveToken('pull', key) }
     await withDiskLimit(limited => {
       const options = { signal: limited, timeoutMs: PIECE_TIMEOUT_MS }
       const read = (piece: Piece) =>

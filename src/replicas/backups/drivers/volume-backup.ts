@@ -23,6 +23,7 @@ import {
 } from '../rules.ts'
 import type { BackupSettings, DirectSnapshot, Location, Snapshot } from '../schema.ts'
 import { Offsite } from './offsite.ts'
+import { copyKeyOf } from './pieces.ts'
 import { isInInbox, withInbox } from './push.ts'
 import type { Repository } from './repository.ts'
 import { listSnapshots } from './restic.ts'
@@ -138,10 +139,16 @@ export class VolumeBackup {
     }
     const latest = this.findLatestDirect('inbox')
     const node = this.#findBackupNode()
+    const key = copyKeyOf(this.#settings)
     const isThere =
       latest &&
       node &&
-      (await isInInbox(this.#repository, { ...this.#deps, node }, `snapshots/${latest.id}`, signal))
+      (await isInInbox(
+        this.#repository,
+        { ...this.#deps, node, key },
+        `snapshots/${latest.id}`,
+        signal,
+      ))
     return isThere ? { latest, digest: latest.digest } : {}
   }
 
@@ -274,7 +281,8 @@ export class VolumeBackup {
     const node = this.#findBackupNode()
     if (node === undefined)
       throw new Error(`the disk has no room for it, and the backup host ${host} is not responding`)
-    const all = await withInbox(repository, { peers, node }, signal, async (inbox, limited) => {
+    const key = copyKeyOf(this.#settings)
+    const all = await withInbox(repository, { peers, node, key }, signal, async (inbox, limited) => {
       await takeSnapshot(repository, inbox, snapshot, source, limited)
       return await listSnapshots(inbox, repository.application, limited)
     })
