@@ -281,9 +281,9 @@ async function buildServiceContext(
   const { application, user, cwd, writableLayer, image, volumes, networks } = spec
   const entrypoint = spec.entrypoint === undefined ? undefined : splitCommandLine(spec.entrypoint)
   const dockerSocket = config.docker.socket
-  // `open` throws if a volume's data was lost. This keeps `muster run` from writing to such a volume,
-  // just as the service itself can't.
-  const { mounts, volumes: own } = toVolumeUser(spec, dockerSocket)
+  // `muster run` must not use a lost volume or follow a planted symlink, just as the service itself can't.
+  const { mounts, lines, volumes: own } = toVolumeUser(spec, dockerSocket)
+  await own?.admitBindMounts(lines)
   for (const { volume } of mounts) await own?.open(volume)
   const env = mergeEnvVariables(spec)
   const docker = new DockerClient(dockerSocket)

@@ -152,7 +152,7 @@ async function surveyHost(
   work: CommandContext,
 ): Promise<HostFacts> {
   const connection = work.connectionTo(host.label)
-  const request = { next: listDataToSurvey(intent) }
+  const request = { next: listDataToSurvey(intent, host.label) }
   const ask = (known?: System) =>
     Promise.all([
       known ?? surveySystem(connection, intent, work),
@@ -192,14 +192,16 @@ async function surveySystem(
   return parseSystemSurvey(output, languages)
 }
 
-function listDataToSurvey({ application, kind }: Intent) {
+function listDataToSurvey({ application, kind }: Intent, host: string) {
   const { services } = application
   const volumes: Record<string, string[]> = {}
   for (const service of kind === 'deploy' ? services : [])
     for (const { name } of listVolumeUses([service]))
       (volumes[name] ??= []).push(...(isDatabase(service) ? [service.settings.image ?? ''] : []))
+  const onHost = services.filter(({ hosts }) => hosts.map(toHostLabel).includes(host))
   return {
     named: listDeclaredPaths(services),
+    mounts: kind === 'deploy' ? onHost.flatMap(({ settings }) => settings.volumes ?? []) : [],
     volumes,
     backedUp: kind === 'deploy' ? listBackedUpVolumes(application) : [],
   }

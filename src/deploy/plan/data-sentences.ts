@@ -201,6 +201,8 @@ export const DATA_REFUSALS = {
   },
   'bind-mount-shared': (refusal: VolumeConsent<{ others: Names }>) =>
     `${volumeText(refusal)} has files that ${joinNames(refusal.others)} also writes to. A staging copy would change production's data there. If you are deploying one, use another path, or add :ro to make the mount read-only\nIf both applications should write there, ${consentText(refusal)}`,
+  'bind-mount-unsafe': ({ path, parent }: { host: string; path: string; parent: string }) =>
+    `the bind mount ${path} is below ${parent}, which an application can write to, or once could. That application could replace the path with a symlink to any file on this host. Move the files to a directory whose parents no application can write to, and change "volumes". If ${parent} is a bind mount too, you can instead mount only that directory`,
   'not-a-data-host': (
     { from, hosts, written }: { from: string; hosts: Names; written: readonly Snapshot[] },
     wording: Wording,

@@ -930,6 +930,12 @@ const ROWS: Record<string, Row> = {
     refusals: ['volume-of-other-name'],
     says: 'muster volumes export shop/data ../store-export/data',
   },
+  'a bind mount whose path an application can change is refused (S67)': {
+    change: lie('c', { unsafeMounts: [{ path: '/srv/shop/conf', parent: '/srv/shop' }] }),
+    command: db({ volumes: ['/srv/shop:/y', '/srv/shop/conf:/conf:ro'] }),
+    refusals: ['bind-mount-unsafe c'],
+    says: '/srv/shop/conf is below /srv/shop',
+  },
   'a bind mount that another application writes to needs confirmation (V17)': {
     change: lie('c', {
       found: { '/srv/prod': { hasFiles: true, isLost: false, sharedWith: ['prod'] } },

@@ -1,6 +1,7 @@
 /** The planner that deploys, restores, rollbacks and removals all share. It does no I/O. */
 import { EMPTY_RELEASE } from '../../replicas/applications/schema.ts'
 import { checkAddresses } from './addresses.ts'
+import { checkBindMounts } from './bind-mounts.ts'
 import { planBuilds } from './builds.ts'
 import { chooseBetweenDivergedCopies } from './diverged.ts'
 import { checkAccessRuleBypass, checkServedFiles } from './exposure.ts'
@@ -147,6 +148,7 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal
   yield* checkServedFiles(site.application)
   yield* checkAccessRuleBypass(site.application)
   yield* checkIsolationBegins(site)
+  yield* checkBindMounts(site)
   yield* checkRoles(site)
   // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }

@@ -103,10 +103,14 @@ export const OPERATIONS = {
   /**
    * Reports the host's state without changing anything. If `next` describes the next release, the
    * application's data is inspected too. `next.volumes` maps each volume to the images of the databases
-   * that use it.
+   * that use it, and `next.mounts` has the `volumes` settings of this host's services.
    */
   survey: operation(
-    { next: z.object({ named, volumes: z.record(text, texts), backedUp: texts }).optional() },
+    {
+      next: z
+        .object({ named, volumes: z.record(text, texts), backedUp: texts, mounts: texts.optional() })
+        .optional(),
+    },
     Survey.shape,
   ),
   inspect: operation({ withChecks: flag }, Inspection.shape),

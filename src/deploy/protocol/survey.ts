@@ -200,6 +200,8 @@ const Agent = ApplicationHost.omit({ applicationsByMember: true }).extend({
   ),
   /** The current state of each volume on this host, keyed by the volume's name. */
   found: z.record(z.string(), FoundVolume),
+  /** The bind mounts whose `path` an application could change, because it can write to `parent`. */
+  unsafeMounts: z.array(z.object({ path: z.string(), parent: z.string() })).optional(),
   written: z.array(WrittenFiles),
   backups: z.object({
     password: BackupSettings.shape.password.optional(),

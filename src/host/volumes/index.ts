@@ -72,6 +72,7 @@ export {
   envOf,
   formatMount,
   isBindMount,
+  parseBindMounts,
   supportsSqlDump,
   isDatabaseServerMount,
   isWithin,

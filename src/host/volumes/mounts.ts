@@ -85,6 +85,11 @@ export function isBindMount(volume: string): boolean {
   return volume.startsWith('/')
 }
 
+/** Returns the bind mounts among the lines of `volumes`. */
+export function parseBindMounts(lines: readonly string[] = []): Mount[] {
+  return lines.map(parseMount).filter(({ volume }) => isBindMount(volume))
+}
+
 /**
  * Returns those of a container's mounts that can hold data, each with its detected database engine.
  *

@@ -115,5 +115,10 @@ export type PendingCommit = z.output<typeof PendingCommit>
  * The contents of `records.json`. All records are kept in one file, so that a single write can commit
  * several volumes atomically.
  */
-export const Records = z.object({ volumes: z.array(VolumeRecord), commit: PendingCommit.optional() })
+export const Records = z.object({
+  volumes: z.array(VolumeRecord),
+  commit: PendingCommit.optional(),
+  /** The bind mounts that a container could write to, but that aren't volumes, such as `/run/shop`. */
+  systemPaths: z.array(z.string()).optional(),
+})
 export type Records = z.output<typeof Records>

@@ -1,5 +1,6 @@
 /** Tests what happens to an application's data in deploys, crashes and removals. */
-import { cpSync, readFileSync, writeFileSync } from 'node:fs'
+import { cpSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { expect, onTestFinished, test } from 'vitest'
 import { findCeleryWorker } from '../../../src/application/detect/languages.ts'
 import { eventually, until } from '../../harness/wait.ts'
@@ -287,6 +288,19 @@ test("staging can't share a bind mount with production without confirmation, and
     'bind mount that contains files',
   )
   expect(readFileSync(`${path}/row`, 'utf8')).toBe('of production')
+})
+
+test("a deploy refuses a bind mount inside another application's, even after its removal (S67)", async () => {
+  const outer = application('outer')
+  const inner = application('inner')
+  const path = `${fleet.tier.directory}/outer/files`
+  const web = (line: string) => ({
+    web: { image: 'notes:1', port: 80, ready: { tcp: true }, volumes: [line], ...onSecond() },
+  })
+  await outer.deploy(web(`${path}:/y`))
+  expect(statSync(dirname(path)).mode & 0o777).toBe(0o700)
+  await outer.muster(0, 'deploy', '--remove')
+  expect(await inner.deploy(web(`${path}/conf:/y:ro`), 2)).toContain(`${path}/conf is below ${path}`)
 })
 
 test("accepting the loss of a volume doesn't allow a later deploy to leave the new data behind", {

@@ -62,6 +62,22 @@ export async function inspectVolumes(
 }
 
 /**
+ * Lists the bind mounts whose paths an application could change if the next release ran on this host.
+ * @param lines The `volumes` settings of the next release's containers on this host.
+ */
+export function findUnsafeMounts(
+  { stateDir, application, volumes }: ApplicationStorage,
+  lines: readonly string[],
+): Agent['unsafeMounts'] {
+  if (lines.length === 0) return []
+  const others = listApplications(stateDir)
+    .filter(name => name !== application)
+    .flatMap(name => Object.values(readRunningRelease(stateDir, name)?.settings.services ?? {}))
+    .flatMap(service => service.volumes ?? [])
+  return volumes.findUnsafeMounts(lines, others)
+}
+
+/**
  * Checks whether the next release would run a different image on this volume than before.
  * @returns `name` if an image name changed, `tag` if the database's image has the same name but its tag
  *   now points to another image, and undefined otherwise

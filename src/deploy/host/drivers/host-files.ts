@@ -37,6 +37,7 @@ import {
   DATA_DIR,
   renameOrDelete,
   filterWritableMounts,
+  parseBindMounts,
 } from '../../../host/volumes/index.ts'
 import {
   listReplicaContainers,
@@ -231,10 +232,13 @@ export class HostFiles {
       filterWritableMounts(service.mounts),
     )
     const names = new Set(mounts.map(({ volume }) => volume))
+    const mounted = Object.values(release.settings.services).flatMap(service =>
+      parseBindMounts(service.volumes).map(({ volume }) => volume),
+    )
     for (const name of names)
       try {
         if (acceptsLoss.includes(name)) await volumes.acceptLoss(name, table.deploy)
-        else await volumes.create(name)
+        else await volumes.create(name, mounted)
       } catch (failure) {
         // Ignore failures for Docker volumes, so that processes can still be deployed while Docker is
         // down. The volume is then created when its service first starts.

@@ -77,7 +77,7 @@ import { keepIfValid, summarizeApplication, type Survey } from '../../protocol/s
 import { retryOnAgentTimeout } from './retry-on-timeout.ts'
 import { BuildLease } from './build-lease.ts'
 import { deleteSnapshot, deleteVolume } from './deletions.ts'
-import { inspectVolumes } from './found-volumes.ts'
+import { findUnsafeMounts, inspectVolumes } from './found-volumes.ts'
 import { HostFiles } from './host-files.ts'
 import { inspectHost } from './inspection.ts'
 import {
@@ -422,6 +422,7 @@ async function survey({ next }: RequestFor<'survey'>, context: OperationContext)
     volumes,
     otherVolumes: listApplications(stateDir).flatMap(name => readUsedVolumes(name, stateDir)),
     found: next ? await inspectVolumes(files.data, next.volumes, counted, files.transfers.copied) : {},
+    unsafeMounts: findUnsafeMounts(files.data, next?.mounts ?? []),
     written: next ? await findWrittenFiles(files.data, next.named) : [],
     backups: {
       password: repository.password,

@@ -8,8 +8,9 @@ import type { ServiceSpec } from '../spec.ts'
  */
 export function toVolumeUser(spec: ServiceSpec, dockerSocket: string): VolumeUser {
   const { name, replicaOf = name, mounts = [], application, applicationFolder, user = '' } = spec
+  const lines = spec.volumes ?? []
   if (application === undefined || applicationFolder === undefined)
-    return { service: replicaOf, mounts, volumes: undefined }
+    return { service: replicaOf, mounts, lines, volumes: undefined }
   const volumes = new Volumes({ application, directory: applicationFolder, user, dockerSocket })
-  return { service: toShortName(replicaOf), mounts, volumes }
+  return { service: toShortName(replicaOf), mounts, lines, volumes }
 }

@@ -49,6 +49,7 @@ async function makeHost() {
   const serviceWith = (engine: 'files' | 'postgres') => ({
     service: 'db',
     volumes,
+    lines: [],
     mounts: [{ volume: DATA_DIR, target: '/data', isReadOnly: false, engine }],
   })
   const start = () => guard.startServiceIfSafe(serviceWith('files'), async () => 'started')

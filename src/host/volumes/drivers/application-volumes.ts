@@ -9,6 +9,7 @@ import {
   chownSync,
   existsSync,
   mkdirSync,
+  readdirSync,
   readFileSync,
   realpathSync,
   statSync,
@@ -34,9 +35,18 @@ import {
   writeFileAtomic,
 } from '../../../base/tools/index.ts'
 import { toFullName } from '../../../cluster/tags/tags.ts'
-import { DATA_DIR, isBindMount, isWithin, normalizePath } from '../mounts.ts'
+import {
+  DATA_DIR,
+  detectDataMounts,
+  filterWritableMounts,
+  isBindMount,
+  isWithin,
+  normalizePath,
+  parseBindMounts,
+} from '../mounts.ts'
 import { DELETED, type Identity, Records, type VolumeRecord } from '../schema.ts'
 import { AppDirectory, readMountPoints, revealPath } from './app-directory.ts'
+import { BindMounts, type WritableMount } from './bind-mounts.ts'
 import { sanitizeImportedFiles, hasFiles, measureMissingSpace } from './confined-files.ts'
 import { renameOrDelete } from './rename-or-delete.ts'
 import { DirectorySnapshots } from './snapshots.ts'
@@ -68,6 +78,12 @@ export interface VolumeState {
 
 /** Why a volume's contents can't be replaced by renaming its directory. */
 export type ReplaceBlocker = 'bind-mount-has-files' | 'mount-point' | 'other-driver' | 'unsafe-parent'
+
+/** A bind mount whose path an application can change, because it can write to the directory `parent`. */
+export interface UnsafeMount {
+  readonly path: string
+  readonly parent: string
+}
 
 export class VolumeLostError extends MusterError {
   readonly code = 'VOLUME_LOST'
@@ -154,14 +170,14 @@ export class Volumes {
    * Creates a volume's directory if it is missing, and adds a record for the volume if it has none. A
    * volume is lost if its recorded directory has disappeared, or was replaced or emptied. Such a volume
    * still counts as lost after this call.
+   * @param mounted the paths of the application's other bind mounts
    */
-  async create(name: string): Promise<void> {
+  async create(name: string, mounted: readonly string[] = []): Promise<void> {
     await this.#identify(name)
     const source = this.resolveMountSource(name)
     if (name === DATA_DIR) this.createDataDir()
-    else if (isBindMount(source)) {
-      if (!existsSync(source)) mkdirSync(source, { recursive: true })
-    } else await this.docker.execute('POST', '/volumes/create', { body: { Name: source } })
+    else if (isBindMount(source)) this.#readBindMounts().create(source, mounted)
+    else await this.docker.execute('POST', '/volumes/create', { body: { Name: source } })
     const { identity } = await this.#locate(name)
     if (identity === undefined || this.readRecords().volumes.some(each => each.name === name)) return
     await this.updateRecords(records =>
@@ -213,19 +229,59 @@ export class Volumes {
   /**
    * Verifies that a volume is safe to use and returns its state, creating the volume if it is new. Call
    * this before starting anything on the volume, or reading the application's data from it.
-   * @throws VolumeLostError, or an error if a commit was interrupted
+   * @throws VolumeLostError, or an error if a commit was interrupted or a symlink was planted
    */
   async open(name: string): Promise<VolumeState> {
     if (this.readRecords().commit?.volumes.some(({ next }) => next.name === name))
       throw new Error(
         `Muster was interrupted while replacing the data in the volume ${name}. Run muster deploy`,
       )
+    if (isBindMount(name)) this.#readBindMounts().assertNoPlantedLink(name)
     await this.#identify(name)
     const state = await this.inspect(name)
     if (state.isLost) throw new VolumeLostError(name)
     if (state.record !== undefined) return state
     await this.create(name)
     return await this.inspect(name)
+  }
+
+  /**
+   * Call this before Docker starts a container, because Docker follows every symlink in a bind mount's path.
+   * @param lines the container's `volumes` setting
+   * @throws if a bind mount contains a symlink that an application could have planted
+   */
+  async admitBindMounts(lines: readonly string[]): Promise<void> {
+    const mounts = parseBindMounts(lines)
+    if (mounts.length === 0) return
+    const bindMounts = this.#readBindMounts(lines)
+    for (const { volume } of mounts) bindMounts.assertNoPlantedLink(volume)
+    const withRecords = detectDataMounts({ volumes: lines }).map(({ volume }) => volume)
+    const paths = filterWritableMounts(mounts)
+      .map(({ volume }) => volume)
+      .filter(path => !withRecords.includes(path))
+    if (paths.length === 0) return
+    // A full disk must not keep a service from starting. The next start tries again.
+    await this.updateRecords(records => ({
+      ...records,
+      systemPaths: [...new Set([...(records.systemPaths ?? []), ...paths])],
+    })).catch(() => undefined)
+  }
+
+  /**
+   * Lists the bind mounts of a release whose paths an application could change. Also lists the mounts of
+   * other applications that would only become unsafe through this release.
+   * @param lines the `volumes` settings of the release's containers on this host
+   * @param others the same for the running releases of the other applications
+   */
+  findUnsafeMounts(lines: readonly string[], others: readonly string[]): UnsafeMount[] {
+    const listPaths = (all: readonly string[]) => parseBindMounts(all).map(({ volume }) => volume)
+    const before = this.#readBindMounts(others)
+    const after = this.#readBindMounts([...others, ...lines])
+    const safeSoFar = listPaths(others).filter(path => !before.resolve(path).writableParent)
+    return [...new Set([...listPaths(lines), ...safeSoFar])].flatMap(path => {
+      const parent = after.resolve(path).writableParent
+      return parent === undefined ? [] : { path, parent }
+    })
   }
 
   /** Lists the running containers that can write to the volume. */
@@ -313,6 +369,7 @@ export class Volumes {
    * Staging new contents in such a directory would be unsafe.
    */
   async hasUnsafeParent(path: string): Promise<boolean> {
+    if (this.#readBindMounts().resolve(path).writableParent !== undefined) return true
     const parent = dirname(path)
     const mounts = (await listContainers(this.docker, {})).flatMap(({ Mounts }) => Mounts)
     const isMounted = mounts.some(
@@ -340,7 +397,7 @@ export class Volumes {
    */
   async findPath(name: string): Promise<string | undefined> {
     const { path } = await this.#locate(name)
-    return path && realPath(path)
+    return path && (isBindMount(name) ? path : realPath(path))
   }
 
   /**
@@ -417,6 +474,30 @@ export class Volumes {
     await writeFileAtomic(`${this.#root}/records.json`, JSON.stringify(change(this.readRecords())))
   }
 
+  /**
+   * Collects the bind mounts that any application on this host has ever been able to write to. Records
+   * outlast a removal, and so do the symlinks that the application may have left behind.
+   * @param lines further mounts, which may not have a record yet
+   */
+  #readBindMounts(lines: readonly string[] = []): BindMounts {
+    const applications = dirname(this.#options.directory)
+    const names = existsSync(applications) ? readdirSync(applications) : []
+    const recorded = names.flatMap((name): WritableMount[] => {
+      const other = new Volumes({ ...this.#options, directory: `${applications}/${name}` })
+      try {
+        const { volumes, systemPaths = [] } = other.readRecords()
+        return [
+          ...volumes.filter(each => isBindMount(each.name)),
+          ...systemPaths.map(name => ({ name })),
+        ]
+      } catch {
+        return [] // One application's damaged file must not stop the others.
+      }
+    })
+    const added = filterWritableMounts(parseBindMounts(lines)).map(({ volume }) => ({ name: volume }))
+    return new BindMounts([...recorded, ...added], this.#options.user)
+  }
+
   #unservedPath(name: string): string {
     return `${this.#root}/unserved-${hash('sha256', name)}`
   }
@@ -439,6 +520,7 @@ export class Volumes {
   async #locate(
     name: string,
   ): Promise<{ path?: string; directory?: AppDirectory; identity?: Identity }> {
+    if (isBindMount(name)) return this.#locateBindMount(name)
     let path = this.resolveMountSource(name)
     if (!isBindMount(path)) {
       const volume = await this.docker
@@ -450,14 +532,22 @@ export class Volumes {
       path = volume.Mountpoint
     }
     const stats = statSync(path, { bigint: true, throwIfNoEntry: false })
+    if (!stats?.isDirectory()) return { path }
+    return { path, directory: new AppDirectory(realpathSync(path)), identity: toIdentity(stats) }
+  }
+
+  /** A bind mount with a planted symlink counts as missing. */
+  #locateBindMount(name: string) {
+    const { path, stats, plantedLink } = this.#readBindMounts().resolve(name)
+    if (plantedLink !== undefined) return {}
     if (stats === undefined) return { path }
     // If the mount is a single file, give it a constant identity. An editor may save the file by
     // replacing it, which must not make the volume count as lost.
     if (!stats.isDirectory()) return { identity: { born: 'file', inode: '' } }
     // Remember the inode of a bind mount, because an application may control its parent directory and
     // could replace the path with a symlink.
-    const inode = isBindMount(name) ? `${stats.dev}:${stats.ino}` : ''
-    return { path, directory: new AppDirectory(realpathSync(path), inode), identity: toIdentity(stats) }
+    const directory = new AppDirectory(path, `${stats.dev}:${stats.ino}`)
+    return { path, directory, identity: toIdentity(stats) }
   }
 }
 

@@ -24,6 +24,8 @@ export interface VolumeUser {
   /** The service's name in the application's `muster.yaml`. */
   readonly service: string
   readonly mounts: readonly DataMount[]
+  /** A container's `volumes` setting. Unlike `mounts`, it includes all read-only mounts. */
+  readonly lines: readonly string[]
   /**
    * Undefined for a service in the agent's configuration, because Muster keeps no records for the
    * volumes of such a service. They behave as they do in Compose.
@@ -42,15 +44,17 @@ export class VolumeGuard {
   }
 
   /**
-   * Calls `start`, unless one of the service's volumes is lost or a database server is already running
-   * on it. No other service can start on the same volumes until `start` has finished.
+   * Calls `start`, unless one of the service's volumes is lost, a database server is already running on
+   * it, or a bind mount contains a planted symlink. No other service can start on the same volumes until
+   * `start` has finished.
    * @throws VolumeLostError, another error that explains why the service must not start, or whatever
    *   `start` throws
    */
-  startServiceIfSafe<T>({ mounts, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
+  startServiceIfSafe<T>({ mounts, lines, volumes }: VolumeUser, start: () => Promise<T>): Promise<T> {
     const sourceOf = ({ volume }: DataMount) => volumes?.resolveMountSource(volume) ?? volume
     const sources = [...new Set(filterWritableMounts(mounts).map(sourceOf))].sort()
     return this.#withVolumeLocks(sources, async () => {
+      await volumes?.admitBindMounts(lines)
       for (const { volume } of mounts) await volumes?.open(volume)
       for (const mount of mounts.filter(isDatabaseServerMount))
         await this.#assertNoDatabaseServerUses(sourceOf(mount))

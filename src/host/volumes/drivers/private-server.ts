@@ -264,6 +264,7 @@ async function startServer(
 ) {
   const { docker, dockerSocket: socket } = volumes
   await removePrivateServers(volumes)
+  await volumes.admitBindMounts(server.volumes)
   const body = buildContainerOptions(volumes, server, files)
   const { Id: id } = await docker.requestJson('POST', '/containers/create', Created, { body })
   const container = {

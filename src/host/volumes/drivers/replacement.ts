@@ -153,7 +153,9 @@ export class Replacement {
     for (const { path, next } of commit?.volumes ?? [])
       if (path !== undefined) await (isFinal ? swapIn(path) : swapBack(path, next))
     const committed = isFinal ? (commit?.volumes ?? []).map(({ next }) => next) : []
-    await this.#volumes.updateRecords(({ volumes }) => committed.reduce(withRecord, { volumes }))
+    await this.#volumes.updateRecords(({ commit: _, ...records }) =>
+      committed.reduce(withRecord, records),
+    )
     this.#staged.clear()
     const replaced: DirectorySnapshot[] = []
     for (const [volume, path] of await this.#findVolumesWithStaging())
