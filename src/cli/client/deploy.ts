@@ -441,7 +441,9 @@ async function reportOutcome(
     isActive && access ? await deployment.checkSite(access, outcome === 'unchanged') : {}
   const hasRun = findPreviousRelease(goal) !== undefined
   if (works && hasRun && outcome === 'complete') await deployment.awaitTransfers()
-  if (!works || !isActive || outcome === 'incomplete') process.exitCode = EXIT.failed
+  // Count last, because the old release's replicas keep their memory until their transfers have ended.
+  const hasReplicas = isActive && (await deployment.checkReplicas())
+  if (!works || !hasReplicas || outcome === 'incomplete') process.exitCode = EXIT.failed
   const release = releaseNameOf(id)
   return { isActive, data: { outcome, release, commit, addresses, steps: deployment.begun, ...kept } }
 }

@@ -7,6 +7,7 @@ import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { assert, joinNames, messageOf } from '../../base/tools/index.ts'
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
 import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
+import { judgeShortage, listMinimums } from '../plan/scale.ts'
 import { mayReceiveSecret, type Secret } from '../plan/secrets.ts'
 import { type Note, releaseText } from '../plan/sentences.ts'
 import { buildSite, listRemovedHostIps, type Site } from '../plan/site.ts'
@@ -231,13 +232,36 @@ export class Deployment implements DeployDriver, Disposable {
   }
 
   /**
+   * Waits until the services have reached their `scale.min`, and reports those that haven't. Never rejects.
+   * @returns False if the command must fail because of that.
+   */
+  async checkReplicas(): Promise<boolean> {
+    const intent = this.#intent
+    const host = this.#chooseHostToAsk()
+    if (intent === undefined || intent.kind === 'remove' || host === undefined) return true
+    const minimums = listMinimums(intent)
+    if (minimums && Object.keys(minimums).length === 0) return true
+    const work = this.#work
+    work.output.progress('counting the replicas')
+    try {
+      const { shortages } = await callHost(work, host, 'awaitReplicas', { minimums: minimums ?? {} })
+      const notes = shortages.map(shortage => judgeShortage(intent, shortage))
+      for (const note of notes) this.note(note)
+      return !notes.some(({ isError }) => isError)
+    } catch (failure) {
+      work.output.say(`warning: could not count the replicas: ${messageOf(failure)}`, host)
+      return true
+    }
+  }
+
+  /**
    * Asks one host, preferably a load balancer, for the volumes on all hosts. Returns undefined if the
    * request fails.
    */
   async listVolumes() {
-    const members = filterMembers(this.#facts.hosts)
-    const host = members.find(({ agent }) => agent.isBalancer) ?? members[0]
-    return host && (await callHost(this.#work, host.label, 'volumes', {}).catch(() => undefined))
+    const host = this.#chooseHostToAsk()
+    if (host === undefined) return undefined
+    return await callHost(this.#work, host, 'volumes', {}).catch(() => undefined)
   }
 
   /**
@@ -275,6 +299,16 @@ export class Deployment implements DeployDriver, Disposable {
 
   #mayReceive(host: string, secret: Secret, application?: string): boolean {
     return this.#site !== undefined && mayReceiveSecret(this.#site, host, secret, application)
+  #chooseHostToAsk(): string | undefined {
+    const members = filterMembers(this.#facts.hosts)
+    return (members.find(({ agent }) => agent.isBalancer) ?? members[0])?.label
+  }
+
+  #mayHostReceiveSecret(intent: Intent | undefined, host: string, secret: Secret): boolean {
+    const hasBalancerKey = this.#facts.hosts.some(
+      each => each.label === host && isRunningBalancer(each),
+    )
+    return intent !== undefined && mayReceiveSecret(intent, host, secret, hasBalancerKey)
   }
 
   /**

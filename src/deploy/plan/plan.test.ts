@@ -140,6 +140,26 @@ const ROWS: Record<string, Row> = {
     before: [],
     steps: `install a b c, tunnel-key a b c, tunnel a b c, first-balancer a, join b c, build c, ${ALL_WITH_BACKUPS}`,
   },
+  'more replicas than hosts are refused for a service with a fixed port (S80)': {
+    command: web({ port: 3000, scale: 4 }),
+    refusals: ['scale-impossible'],
+    says: 'a fixed port',
+  },
+  'more replicas than hosts are refused for a container that publishes a host port (S80)': {
+    command: web({ ...CONTAINER, ports: ['8080:80'], scale: 2 }),
+    refusals: ['scale-impossible'],
+    says: 'a fixed port',
+  },
+  'more replicas than max_per_host allows are refused (S80)': {
+    command: web({ hosts: ['a', 'b'], scale: { min: 5, max: 9, max_per_host: 2 } }),
+    refusals: ['scale-impossible'],
+    says: 'scale.max_per_host',
+  },
+  'only scale.min has to fit on the hosts': { command: web({ port: 3000, scale: { min: 3, max: 9 } }) },
+  "a container's own port doesn't limit its replicas": { command: web({ ...CONTAINER, scale: 4 }) },
+  'a deploy with --skip is not refused because of scale.min': {
+    command: { ...web({ port: 3000, scale: 4 }), skipped: ['c'] },
+  },
   'repeating a deploy produces no steps and no notes': { steps: '', notes: [] },
   'a second deploy only builds the release and switches to it': {
     command: V2,

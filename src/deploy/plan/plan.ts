@@ -16,6 +16,7 @@ import { planRelease } from './release.ts'
 import { planRestore } from './restore.ts'
 import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
+import { checkReplicaCounts } from './scale.ts'
 import {
   isUndeterminedRemark,
   isRefusal,
@@ -149,6 +150,7 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal
   yield* checkAccessRuleBypass(site.application)
   yield* checkIsolationBegins(site)
   yield* checkBindMounts(site)
+  yield* checkReplicaCounts(intent)
   yield* checkRoles(site)
   // From here on, `members` describes the hosts as they will be after the setup steps.
   const ready = { ...site, members: yield* planSetup(site) }

@@ -11,6 +11,7 @@ import { releaseNameOf } from '../../replicas/applications/schema.ts'
 import type { System } from '../protocol/survey.ts'
 import { ACCESS_NOTES, ACCESS_REFUSALS } from './access-sentences.ts'
 import { DATA_NOTES, DATA_REFUSALS, restoreHostHint } from './data-sentences.ts'
+import { SCALE_NOTES, SCALE_REFUSALS } from './scale-sentences.ts'
 
 /** The values that every message can use in addition to its own fields. */
 export interface MessageContext {
@@ -168,6 +169,7 @@ const REFUSALS = {
 
   ...DATA_REFUSALS,
   ...ACCESS_REFUSALS,
+  ...SCALE_REFUSALS,
 
   // A rollback or a removal
   'not-deployed': (_fields: object, { application }) => `${application} is not deployed on these hosts`,
@@ -254,6 +256,7 @@ const NOTES = {
     `this deploy removes ${services.join(', ')}`,
   ...DATA_NOTES,
   ...ACCESS_NOTES,
+  ...SCALE_NOTES,
   'in-clear': ({ hosts }: { hosts: Names }) =>
     `note: the other hosts reach ${joinNames(hosts)} ${UNENCRYPTED_TRAFFIC_WARNING}`,
   'tunnel-incomplete': ({ peers }: On<{ peers: Names }>) =>

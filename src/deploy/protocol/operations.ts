@@ -20,7 +20,12 @@ import {
   Volume,
 } from '../../replicas/applications/schema.ts'
 import { BackupSettings, Location, Snapshot, SnapshotId } from '../../replicas/backups/schema.ts'
-import { DeployBegun, DeployReport, RolloutOutcome } from '../../replicas/rollout/responses.ts'
+import {
+  DeployBegun,
+  DeployReport,
+  ReplicaShortage,
+  RolloutOutcome,
+} from '../../replicas/rollout/responses.ts'
 import { DEPLOY_ROUTES } from '../../replicas/rollout/routes.ts'
 import { Survey } from './survey.ts'
 import { Tunnel } from './tunnel.ts'
@@ -236,6 +241,14 @@ export const OPERATIONS = {
   settle: operation(
     { services: texts },
     { outcomes: z.array<z.ZodType<RolloutOutcome>>(RolloutOutcome) },
+  ),
+  /**
+   * Waits until the application's services have reached their `scale.min` across all hosts, and returns
+   * those that haven't.
+   */
+  awaitReplicas: operation(
+    { minimums: z.record(text, z.int()) },
+    { shortages: z.array<z.ZodType<ReplicaShortage>>(ReplicaShortage) },
   ),
   /**
    * Waits until the application has stopped, and then snapshots any files that it wrote outside its

@@ -10,8 +10,10 @@
  * - On each host of a service, `pre-deploys.ts` runs the `pre_deploy` command. `rollout.ts` and
  *   `restarts.ts` report the progress of replacing the service's instances, including after
  *   `muster restart` and `muster apply`.
+ * - Once a release is active, `minimum.ts` checks that its services have reached their `scale.min`.
  */
 export { describeEnvFileChanges, withCurrentEnvFiles } from './env-files.ts'
+export { waitForMinimumReplicas } from './minimum.ts'
 export type { ReportedDeploys } from './reported-deploys.ts'
 export { buildRolloutReport } from './rollout.ts'
 export { Restarts } from './restarts.ts'

@@ -80,6 +80,16 @@ const DeployEvent = z.discriminatedUnion('code', [
 ])
 export type DeployEvent = Infer<typeof DeployEvent>
 
+/** A service that has fewer serving replicas than its `scale.min`. */
+export const ReplicaShortage = z.object({
+  service: text,
+  min: integer,
+  serving: integer,
+  // `note` says why the host can't start another replica. It may be empty.
+  hosts: z.array(z.object({ name: text, serving: integer, note: text })),
+})
+export type ReplicaShortage = Infer<typeof ReplicaShortage>
+
 export const DeployBegun = z.object({
   id: text, // Differs from the requested `id` if the application is already being deployed.
   node: text, // The host whose agent runs the deploy.

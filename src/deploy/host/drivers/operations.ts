@@ -47,6 +47,7 @@ import {
 } from '../../../replicas/backups/index.ts'
 import { assertKnownFormat } from '../../../replicas/migrations/index.ts'
 import { describeTransfers } from '../../../balancer/drain/sentences.ts'
+import { waitForMinimumReplicas } from '../../../replicas/rollout/index.ts'
 import type { DeployReport } from '../../../replicas/rollout/responses.ts'
 import { getApplicationPrefix, isBalancer } from '../../../cluster/tags/tags.ts'
 import {
@@ -249,6 +250,13 @@ export const HANDLERS: { readonly [Name in Operation]: Handler<Name> } = {
     const ask = createAskViaSocket(socket, undefined)
     const waits = services.map(service => waitForRollout({ ask, clock: systemClock, service }, signal))
     return { outcomes: await Promise.all(waits) }
+  },
+  async awaitReplicas({ minimums }, { application, socket, signal }) {
+    const read = async () => {
+      const { scale } = await apiRequest(socket, 'GET /v1/scale', {})
+      return scale.filter(({ name }) => getApplicationPrefix(name) === application)
+    }
+    return { shortages: await waitForMinimumReplicas(read, minimums, { clock: systemClock, signal }) }
   },
   vacate,
   async setBackups({ settings, checks, keepsOffsite }, { host, application, signal, onLine }) {
