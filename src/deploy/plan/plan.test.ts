@@ -505,7 +505,7 @@ const ROWS: Record<string, Row> = {
     before: [ONE_BALANCER],
     change: site => site.reinstall('a'),
     command: ONE_BALANCER,
-    steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, backups a b, switch',
+    steps: 'install a, tunnel-key a, tunnel a b c, first-balancer a, store a, backups a b c, switch',
   },
   'a different machine under the same host name does not receive other applications': {
     before: [blog({ hosts: ['a', 'b'], balancers: ['a'] })],
@@ -563,7 +563,7 @@ const ROWS: Record<string, Row> = {
   'the operator can confirm a new address': {
     change: lie('c', { ip: '10.0.5.50' }),
     command: file({ hosts: { a: null, b: null, c: { cluster: { bind: '10.0.5.50' } } } }),
-    steps: 'store a b c, backups a, switch',
+    steps: 'store a b c, backups a c, switch',
   },
   "a compromised host cannot claim another host's tunnel key": {
     networks: PUBLIC,
