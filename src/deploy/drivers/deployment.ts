@@ -236,7 +236,7 @@ export class Deployment implements DeployDriver, Disposable {
    * @returns False if the command must fail because of that.
    */
   async checkReplicas(): Promise<boolean> {
-    const intent = this.#intent
+    const intent = this.#site?.intent
     const host = this.#chooseHostToAsk()
     if (intent === undefined || intent.kind === 'remove' || host === undefined) return true
     const minimums = listMinimums(intent)
@@ -299,16 +299,11 @@ export class Deployment implements DeployDriver, Disposable {
 
   #mayReceive(host: string, secret: Secret, application?: string): boolean {
     return this.#site !== undefined && mayReceiveSecret(this.#site, host, secret, application)
+  }
+
   #chooseHostToAsk(): string | undefined {
     const members = filterMembers(this.#facts.hosts)
     return (members.find(({ agent }) => agent.isBalancer) ?? members[0])?.label
-  }
-
-  #mayHostReceiveSecret(intent: Intent | undefined, host: string, secret: Secret): boolean {
-    const hasBalancerKey = this.#facts.hosts.some(
-      each => each.label === host && isRunningBalancer(each),
-    )
-    return intent !== undefined && mayReceiveSecret(intent, host, secret, hasBalancerKey)
   }
 
   /**

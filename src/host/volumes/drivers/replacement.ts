@@ -153,8 +153,8 @@ export class Replacement {
     for (const { path, next } of commit?.volumes ?? [])
       if (path !== undefined) await (isFinal ? swapIn(path) : swapBack(path, next))
     const committed = isFinal ? (commit?.volumes ?? []).map(({ next }) => next) : []
-    await this.#volumes.updateRecords(({ commit: _, ...records }) =>
-      committed.reduce(withRecord, records),
+    await this.#volumes.updateRecords(({ volumes, systemPaths }) =>
+      committed.reduce(withRecord, { volumes, ...(systemPaths && { systemPaths }) }),
     )
     this.#staged.clear()
     const replaced: DirectorySnapshot[] = []
