@@ -70,6 +70,7 @@ export const SUITES = {
       'any-host',
       'applications',
       'isolation',
+      'neighbors',
       'backups',
       'containers',
       'lab-variants',

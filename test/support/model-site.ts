@@ -557,7 +557,8 @@ export class ModelSite {
             withoutWithdrawnSecrets(release, isRunning ? { ...step.input, services: [] } : step.input),
           )
         }
-        return void (step.input.everything && host.application(name).trees.splice(0))
+        if (step.input.everything) host.application(name).trees = []
+        return
       }
       case 'second-copy':
         return void this.backUp(step.host, name, step.volume)

@@ -63,7 +63,7 @@ export async function checkEveryConnection(site: NeighborSite): Promise<void> {
   add('neighbour-on-loopback', '127.0.0.1:9091', false)
   for (const [index, { ip }] of hosts.entries()) {
     const listPorts = () =>
-      site.sh(index, `${busybox} ps -o args | sed -n 's/.*httpd -f -p \\(2[0-9]*\\)$/\\1/p'`)
+      site.sh(index, `pgrep -au muster-shop | sed -n 's/.*httpd -f -p \\(2[0-9]*\\)$/\\1/p'`)
     const web = (await listPorts()).trim()
     const inspect = `docker inspect -f '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}' $(docker ps -qf name=shop_db)`
     add(`neighbour-container-${index}`, `${(await site.sh(index, inspect)).trim()}:80`, false)

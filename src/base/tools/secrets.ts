@@ -119,7 +119,7 @@ export function hasSecretName(name: string): boolean {
 export function moveSecretsToEnvironment(line: string, secrets: readonly string[]) {
   const values = secrets.filter(Boolean).toSorted((a, b) => b.length - a.length)
   const env: Record<string, string> = {}
-  const tokens = new RegExp([...values.map(RegExp.escape), `["'\\\\]`].join('|'), 'g')
+  const tokens = new RegExp([...values.map(value => RegExp.escape(value)), `["'\\\\]`].join('|'), 'g')
   let quote = ''
   let escapedAt = -1
   const command = line.replace(tokens, (token, at: number) => {

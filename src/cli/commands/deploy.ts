@@ -10,7 +10,7 @@ export const command: CommandSpec = {
   options: [
     ...DEPLOY_OPTIONS,
     IGNORE_ERRORS,
-    option('--remove', 'stop the application on all hosts, but keep its data'),
+    option('--remove', 'stop the application and delete its secrets, but keep its data'),
     option('--dirty', 'include uncommitted changes'),
     option('--force', 'deploy even if the code or secrets are older than those on the hosts'),
     option(

@@ -192,7 +192,7 @@ const REFUSALS = {
   'release-unconfirmed': (past: On<ReleaseRef>, wording) =>
     `this host has ${releaseText(past)}, but no load balancer confirms that release. If you trust this host, run: ${rollbackCommandText(past, wording)}`,
   'release-before-clean': (past: ReleaseRef, wording) =>
-    `${releaseText(past)} is from before the deploy with --clean, so it contains the old secrets and may still be vulnerable. To roll back anyway: ${rollbackCommandText(past, wording)}`,
+    `${releaseText(past)} is from before the deploy with --clean, so it may still be vulnerable, and its build may contain the old secrets. To roll back anyway: ${rollbackCommandText(past, wording)}`,
   'release-lacks-routes': (past: ReleaseRef, wording) =>
     incompleteReleaseText(
       past,

@@ -24,6 +24,8 @@ const FOUND_PORTS_MAX = 64
 export interface PortAccess extends HostPort {
   /** The applications that may connect, or `EVERYONE`. It is empty for Muster's own ports. */
   readonly callers: readonly string[]
+  /** The application whose settings name the port. No other application may accept connections on it. */
+  readonly owner?: string
 }
 
 /** The entries of the `ports` section in a host's record. */
@@ -52,8 +54,12 @@ export function listServicePorts(specs: readonly ServiceSpec[], feedsTraefik: bo
       ...(isAnnouncedExternally(spec, feedsTraefik) ? listNamedPorts({ port: spec.port }) : []),
     ]
     return [
-      ...open.map(port => ({ ...port, callers: [EVERYONE] })),
-      ...listNamedPorts(spec).map(port => ({ ...port, callers: [application, ...shared_with] })),
+      ...open.map(port => ({ ...port, callers: [EVERYONE], owner: application })),
+      ...listNamedPorts(spec).map(port => ({
+        ...port,
+        callers: [application, ...shared_with],
+        owner: application,
+      })),
     ]
   })
 }

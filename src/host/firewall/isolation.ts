@@ -43,6 +43,10 @@ const PORT = 'meta l4proto . th dport'
 export function buildIsolationCommands(table: string, rules: IsolationRules): string {
   const { tenants, local, others } = rules
   const uids = tenants.flatMap(each => each.uids)
+  const tcp = local.filter(({ protocol }) => protocol === 'tcp')
+  const owned = tcp.flatMap(({ port, owner }) =>
+    (tenants.find(({ name }) => name === owner)?.uids ?? []).map(uid => `${port} . ${uid}`),
+  )
   const hasBridges = tenants.some(({ bridges }) => bridges.length > 0)
   const hosts = others.flatMap(({ addresses, hasApplications }) => (hasApplications ? addresses : []))
   const jumps = (kind: string, keysOf: (tenant: Tenant) => readonly (string | number)[]) =>
@@ -69,7 +73,8 @@ export function buildIsolationCommands(table: string, rules: IsolationRules): st
   }
   chain responses {
     ${rule`meta skuid != ${uids} accept`}
-    ${rule`tcp sport ${local.flatMap(({ protocol, port }) => (protocol === 'tcp' ? port : []))} accept`}
+    ${rule`tcp sport . meta skuid ${owned} accept`}
+    ${rule`tcp sport ${tcp.map(({ port }) => port)} goto deny`}
     ${stopForeignResponses.join('')}
   }
   chain from_processes {

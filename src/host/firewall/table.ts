@@ -83,7 +83,7 @@ export const METADATA_SET = 'metadata_refused'
  * rules reject TCP connections to it from the processes and builds of applications. DNS stays allowed,
  * because Google Cloud runs its DNS server at the same address.
  */
-export function buildBlockMetadataCommands(table: string): string {
+function buildBlockMetadataCommands(table: string): string {
   const isClosed = `meta skgid ${LAYER_GIDS.firstWithoutMetadata}-${LAYER_GIDS.last} tcp dport != 53`
   return `add table ${table}
 flush table ${table}

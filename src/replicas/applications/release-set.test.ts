@@ -127,3 +127,19 @@ test('adding a host does not restart a database, but changing its image does', (
   expect(listAffectedDatabases(releaseOf(1, 'a'), releaseOf(1, 'b'))).toEqual([])
   expect(listAffectedDatabases(releaseOf(1, 'a'), releaseOf(2, 'a'))).toEqual(['db'])
 })
+
+test('a path that gets access rules is routed to its own pool before the new code starts (S68)', () => {
+  const release = (pools: object): Release => ({
+    databases: [],
+    settings: { services: {}, balancer: { pools: { ...pools } } },
+  })
+  const web = { domains: ['shop.org'], rate_limit: { average: 5 } }
+  const old = release({ web })
+  const admin = { domains: ['shop.org/admin'], basic_auth: { ada: 'x' } }
+  const next = release({ web: { domains: ['shop.org'] }, admin, other: { domains: ['other.org'] } })
+  const tried = { release: 'next', stage: 'prepared', tries: [] } as const
+  const { balancer } = computeReleaseSetSettings({ complete: 'old', tried, hasWorkers: true }, id =>
+    id === 'old' ? old : next,
+  )
+  expect(balancer?.pools).toEqual({ web, admin, other: { domains: [] } })
+})

@@ -108,7 +108,7 @@ for application; do
 a second line"
   under_load 'a changed secret' 0 5
   SECRET=first-secret
-  muster rollback --dry-run 2>&1 | grep 'earlier values of: SECRET$' || fail 'the old secret would come back SILENTLY'
+  muster rollback --dry-run 2>&1 | grep 'keeps the current values of: SECRET$' || fail 'the old secret would come BACK'
   muster why nobody 2>&1 | grep 'muster members' || fail 'a hint does NOT work on the laptop'
   under_load 'a rollback' 0 5 rollback
   sed -i 's/^hosts: .*/hosts: [lb-1, web-1, web-2]/' muster.yaml

@@ -40,7 +40,6 @@ import {
   buildDigestMarkCommand,
   METADATA_SET,
   parseMetadataCounters,
-  buildBlockMetadataCommands,
   buildDeleteTableCommands,
   parseSetElements,
   parseRefusedSetNames,
@@ -344,20 +343,18 @@ export class Firewall {
     this.#saveState()
   }
 
-  /**
-   * Returns the nftables commands that create the desired table. If there are no ports to protect, the
-   * table is deleted, unless an application's build may need to be isolated.
-   */
+  /** Returns the nftables commands that create the desired table, or delete it if it has nothing to do. */
   #buildDesiredCommands(): string {
     const ports = this.#buildPortCommands()
+    if (ports === undefined) return buildDeleteTableCommands(this.#table)
     const facts = this.#readTenantFacts()
-    if (facts === undefined) return ports ?? buildDeleteTableCommands(this.#table)
+    if (facts === undefined) return ports
     const isolation = buildIsolationCommands(this.#table, {
       tenants: this.#tenants.list(facts),
       local: this.#tenants.listPorts(facts).local,
       others: this.#members.map(({ ip, ports: announced = {} }) => parseAnnouncedPorts(ip, announced)),
     })
-    return (ports ?? buildBlockMetadataCommands(this.#table)) + isolation
+    return ports + isolation
   }
 
   /** Returns undefined if there are no applications to isolate. */
@@ -401,8 +398,13 @@ export class Firewall {
   }
 
   #computeRules(specs: readonly ServiceSpec[]): PortRules {
-    const hasUsers = specs.some(({ application }) => application !== undefined)
-    return computePortRules(specs, hasUsers ? readLocalUsers() : new Map(), this.#config.feedsTraefik)
+    // A build or a first `pre_deploy` has no service yet.
+    const { uids = new Map<string, number>(), applications = [] } = this.#readTenantFacts() ?? {}
+    const own = applications.flatMap(({ user, builder }) =>
+      [user, builder].flatMap(name => uids.get(name) ?? []),
+    )
+    const rules = computePortRules(specs, uids, this.#config.feedsTraefik)
+    return { ...rules, uids: [...rules.uids, ...own] }
   }
 
   /** Lists the ports that the firewall would block if its rules were loaded now. */

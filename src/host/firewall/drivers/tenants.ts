@@ -34,7 +34,7 @@ export interface TenantFacts {
   readonly feedsTraefik: boolean
 }
 
-const DOCKER_TIMEOUT_MS = 2_000
+const DOCKER_TIMEOUT_MS = 10_000
 const ADDRESSES_MAX = 8
 /** How often the refused addresses are listed again although there are no new ones, so that they expire. */
 const RELIST_MS = 60_000
@@ -60,8 +60,9 @@ export class Tenants {
       .requestJson('GET', '/networks', ListedNetwork.array(), { signal })
       .catch(() => undefined)
     if (all === undefined) return
-    const nameOf = (bridge: string) => all.find(({ Id }) => Id.startsWith(bridge.slice(3)))?.Name ?? ''
-    this.networks = Object.fromEntries(bridges.map(bridge => [bridge, nameOf(bridge)]))
+    // A bridge exists a moment before Docker lists its network.
+    const named = all.map(({ Id, Name }) => [`br-${Id.slice(0, 12)}`, Name] as const)
+    this.networks = Object.fromEntries(named.filter(([bridge]) => bridges.includes(bridge)))
   }
 
   /** @param listing the output of `nft list ruleset` */

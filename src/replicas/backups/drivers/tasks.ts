@@ -174,7 +174,9 @@ export class Tasks {
     const { peers, nodeAt, clock, log } = this.#deps
     const repository = this.#repository
     const { application } = repository
-    const node = nodeAt(volume.ip) ?? volume.host
+    const node = nodeAt(volume.ip)
+    // Another member could have the host's label as its name, and must not get the token.
+    if (node === undefined) throw new Error(`${volume.host} is not responding`)
     const localSnapshot = this.#findLatestBackup(volume)
     const { snapshots, inInbox = [] } = await peers.ask(
       node,

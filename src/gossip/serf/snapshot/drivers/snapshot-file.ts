@@ -29,7 +29,7 @@ const PENDING_CHARS_MAX = 1024 * 1024
  * smaller.
  */
 const FILE_BYTES_MAX = 64 * 1024 * 1024
-const MODE = 0o644
+const MODE = 0o600
 const NEWLINE = 0x0a
 
 /**

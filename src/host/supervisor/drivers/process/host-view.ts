@@ -21,8 +21,20 @@ export interface HostView {
 type Mount = readonly [source: string, target: string, type: string, options: string]
 
 const SYSTEM_DIRECTORIES = [
-  ...['/usr', '/bin', '/sbin', '/lib', '/lib32', '/lib64', '/etc', '/dev', '/sys', '/run'],
-  ...['/var/run', '/var/lock', '/var/cache/fontconfig', '/opt/muster'],
+  '/usr',
+  '/bin',
+  '/sbin',
+  '/lib',
+  '/lib32',
+  '/lib64',
+  '/etc',
+  '/dev',
+  '/sys',
+  '/run',
+  '/var/run',
+  '/var/lock',
+  '/var/cache/fontconfig',
+  '/opt/muster',
 ]
 const PACKAGES = '/var/lib/dpkg'
 const PACKAGE_DIRECTORY = '^/(opt|var/(lib|cache|spool))/[^/]+$'
