@@ -215,8 +215,8 @@ function* checkAbsentHosts(
     : [])
     if (placed.some(({ destination, ip }) => destination === service.hosts[0] && ip === undefined))
       yield { code: 'no-service-address', service: service.name }
-  const nodes = listOtherBalancers(hosts).flatMap(({ name, status }) =>
-    status === 'alive' ? name : [],
+  const nodes = listOtherBalancers(hosts).flatMap(({ name, ip, status }) =>
+    status === 'alive' && !listRemovedHostIps(site).includes(ip) ? name : [],
   )
   if (nodes.length > 0) yield { code: 'balancer-without-routes', nodes }
   if (intent.skipped.length > 0) {
