@@ -45,7 +45,7 @@ test('a deploy, a deploy that fails to start, and a rollback lose no request and
     '--',
     'sh',
     '-c',
-    'id -un; cat version; ls -A /home; [ -e /proc/1 ] || echo " alone"; [ /tmp -ef "$TMPDIR" ] && exit 7',
+    'id -un; cat version; ls -A /home 2>/dev/null; [ -e /proc/1 ] || echo " alone"; [ /tmp -ef "$TMPDIR" ] && exit 7',
   ])
   expect(ran.status).toBe(7)
   expect(ran.output).toContain('muster-shop\nv1 alone')

@@ -105,23 +105,23 @@ export async function checkEveryConnection(site: NeighborSite): Promise<void> {
     ...perHost('job', { ...never, command: probe(busybox, 'job'), env }),
     ...perHost('container-job', { ...never, ...asContainer(probe('busybox', 'container-job')) }),
   })
-  const results: Record<string, Record<string, boolean>> = {}
+  let tried = 0
   for (const index of hosts.keys())
     for (const source of ['process', 'build', 'container', 'job', 'container-job']) {
       if (source.endsWith('job')) await site.muster('blog', 'run', `${source}${index}`)
       const service = `${source === 'build' ? 'process' : source}${index}`
-      const line = await eventually(
-        async () =>
-          new RegExp(`probe ${source}: (.*) end`).exec(await site.muster('blog', 'logs', service))?.[1],
-        Boolean,
+      const result = new RegExp(`probe ${source}: (.*) end`)
+      const logs = await eventually(
+        () => site.muster('blog', 'logs', service),
+        text => result.test(text),
       )
-      const pairs = (line ?? '').split(' ').map(each => each.split('='))
-      results[`${source}${index}`] = Object.fromEntries(
-        pairs.map(([name, isOpen]) => [name, isOpen === 'true']),
-      )
+      const pairs = (result.exec(logs)?.[1] ?? '').split(' ')
+      const wanted = Object.entries(expected).map(pair => pair.join('='))
+      const wrong = wanted.filter(pair => !pairs.includes(pair))
+      assert.deepEqual(wrong, [], `${source}${index} should have seen ${wrong.join(' ')}:\n${logs}`)
+      tried += pairs.length
     }
-  assert.deepEqual(results, Object.fromEntries(Object.keys(results).map(source => [source, expected])))
-  console.log(`tried ${Object.keys(results).length * targets.length} connections`)
+  console.log(`tried ${tried} connections`)
   await eventually(
     () => site.muster('blog', 'why'),
     output => /blog on \S+ tried to connect to .*shared_with: \[blog\]/s.test(output),
@@ -130,5 +130,5 @@ export async function checkEveryConnection(site: NeighborSite): Promise<void> {
 
 /** A script that tries each of `$TARGETS`, and prints one line with the results. */
 function probe(busybox: string, source: string): string {
-  return `echo "probe ${source}:" $(for each in $TARGETS; do (name=$(echo $each | cut -d= -f1); address=$(echo $each | cut -d= -f2 | tr : ' '); if ${busybox} nc -w 20 $address -e true 2>/dev/null; then echo $name=true; else echo $name=false; fi) & done; wait) end`
+  return `echo "probe ${source}:" $(for each in $TARGETS; do (name=$(echo $each | cut -d= -f1); address=$(echo $each | cut -d= -f2 | tr : ' '); if ${busybox} nc -w 20 $address -e true; then echo $name=true; else echo $name=false; fi) & done; wait) end`
 }

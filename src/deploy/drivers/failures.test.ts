@@ -135,7 +135,7 @@ class Story {
     }
     this.#site.host(lost).isDown = true
     this.#hosts = this.#hosts.filter(host => host !== lost)
-    const result = await this.#run(this.#fileWith(this.#dataHost))
+    const result = await this.#run({ ...this.#fileWith(this.#dataHost), accepts: ['hosts-removed'] })
     if (!this.#site.host(this.#dataHost).volumes.has(VOLUME)) return false
     expect([result, this.#databaseHost], 'the deploy without that host').toEqual([
       'complete',

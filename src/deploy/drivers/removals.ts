@@ -63,7 +63,7 @@ async function changeClusterKey({ hosts, input: key }: StepOf<'new-key'>, work: 
       )
   } catch (cause) {
     throw new Error(
-      `the cluster key was not changed on all hosts: ${messageOf(cause)}\nThe cluster keeps working. To finish, run: muster keys --rotate${work.output.wording.fileOption}`,
+      `the cluster key was not changed on all hosts: ${messageOf(cause)}\nThe cluster keeps working. To finish, run: muster keys${work.output.wording.fileOption} --rotate`,
       { cause },
     )
   }

@@ -1,9 +1,9 @@
 /** The messages about what an application can reach, and about which hosts have its secrets. */
 import { shell } from '../../base/tools/index.ts'
 import { ifKnown, joinNames } from '../../base/tools/sentences.ts'
-import type { MessageContext } from './sentences.ts'
 
 type Names = readonly string[]
+type Wording = { application: string; fileOption: string; manual: string; isAnswered?: boolean }
 
 interface Losses {
   /** The other applications, each with the services that have a fixed address and aren't shared. */
@@ -13,14 +13,14 @@ interface Losses {
 }
 
 export const ACCESS_REFUSALS = {
-  'neighbours-close': (losses: Losses & { token: string }, wording: MessageContext) =>
+  'neighbours-close': (losses: Losses & { token: string }, wording: Wording) =>
     lossesText(losses, wording) + howToAccept(losses.token, wording),
   'hosts-removed': (
     {
       hosts,
       token,
     }: { hosts: readonly { label: string; isReached: boolean; users: Names }[]; token: string },
-    wording: MessageContext,
+    wording: Wording,
   ) => {
     const lines = hosts.map(({ label, isReached, users }) => {
       const cleanup = `Muster will stop ${wording.application} there, and delete its secrets but not its data`
@@ -43,28 +43,27 @@ export const ACCESS_NOTES = {
       isAlive,
       users,
     }: { host: string; problem: string | undefined; isAlive: boolean; users: Names },
-    { application }: MessageContext,
+    { application }: Wording,
   ) =>
     `warning: this host still has the secrets of ${application}, because Muster cannot reach its agent over SSH${ifKnown` (${problem})`}. ${isAlive || users.length > 0 ? 'The next deploy tries again' : 'Erase its disk, or change those secrets'}${isAlive ? '. To remove it from the cluster without SSH, shut it down first' : ''}`,
-  'key-not-changed': ({ nodes }: { nodes: Names }, { fileOption, manual }: MessageContext) =>
-    `warning: the cluster key is not changed, because this deploy doesn't reach ${joinNames(nodes)}. Once all members are up and the removed host is off, run: muster keys --rotate${fileOption}\nIf the removed host was compromised, follow ${manual}/guides/keys.md instead`,
+  'key-not-changed': ({ nodes }: { nodes: Names }, { fileOption, manual }: Wording) =>
+    `warning: the cluster key is not changed, because this deploy doesn't reach ${joinNames(nodes)}. Once all members are up and the removed host is off, run: muster keys${fileOption} --rotate\nIf the removed host was compromised, follow ${manual}/guides/keys.md instead`,
   'secrets-kept': ({ names }: { names: Names }) =>
     `note: the rollback keeps the current values of: ${names.join(', ')}`,
   'secrets-built-in': ({ names }: { names: Names }) =>
     `warning: the earlier build was given the earlier values of ${joinNames(names)}, and may contain them. To build it with the current values, revert the later commits and deploy`,
   'settings-kept': ({ service }: { service: string }) =>
     `warning: ${service} keeps its current settings, because its earlier ones were deleted from the hosts that it left`,
-  'isolation-begins': (losses: Losses, wording: MessageContext) =>
-    `note: ${lossesText(losses, wording)}`,
+  'isolation-begins': (losses: Losses, wording: Wording) => `note: ${lossesText(losses, wording)}`,
 }
 
-function howToAccept(token: string, { isAnswered }: MessageContext): string {
+function howToAccept(token: string, { isAnswered }: Wording): string {
   return isAnswered ? '' : shell`\nTo continue, add --accept ${token}`
 }
 
 function lossesText(
   { neighbors, losesMetadata, losesDirectories }: Losses,
-  { application }: MessageContext,
+  { application }: Wording,
 ): string {
   const lines = [
     "Muster's own ports",

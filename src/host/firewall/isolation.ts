@@ -38,7 +38,8 @@ const PORT = 'meta l4proto . th dport'
  * A known port is judged when a connection begins. An application may also listen on ports that Muster
  * doesn't know yet, and the kernel only tells whose they are when the server responds. So `from_NAME`
  * remembers the source ports of an application's local connections, and `responses` stops a response
- * from another application. The client then repeats its request, which `denied` refuses.
+ * from another application. The client then repeats its request, which `denied` refuses. A SYN cookie
+ * belongs to no user, and must pass, because a busy server needs it.
  */
 export function buildIsolationCommands(table: string, rules: IsolationRules): string {
   const { tenants, local, others } = rules
@@ -74,7 +75,7 @@ export function buildIsolationCommands(table: string, rules: IsolationRules): st
   chain responses {
     ${rule`meta skuid != ${uids} accept`}
     ${rule`tcp sport . meta skuid ${owned} accept`}
-    ${rule`tcp sport ${tcp.map(({ port }) => port)} goto deny`}
+    ${rule`tcp sport ${tcp.map(({ port }) => port)} meta skuid ${uids} goto deny`}
     ${stopForeignResponses.join('')}
   }
   chain from_processes {
