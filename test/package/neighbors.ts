@@ -98,7 +98,7 @@ async function upgrade(): Promise<void> {
   await using stack = new AsyncDisposableStack()
   const hosts = [await boot(stack, '10.0.0', 31)]
   const [host] = hosts as [Host]
-  await host.sh('mkdir -m 777 /srv/photos')
+  await host.sh('mkdir -m 755 /srv/photos')
   const cache = { command: SERVE, port: 6379 }
   const blog = {
     jobs: { command: 'sleep 3600' },
@@ -109,7 +109,7 @@ async function upgrade(): Promise<void> {
     const commands = [
       ['jobs', `${BUSYBOX} ${connect}`],
       ['box', connect],
-      ['jobs', 'touch /srv/photos/a'],
+      ['jobs', 'ls /srv/photos'],
     ]
     const ends = []
     for (const [service = '', script = ''] of commands)

@@ -68,8 +68,8 @@ done
 
 finds_nothing "files of Muster that it can change" \
   "for file in $(find $places /usr/lib/muster /lib/systemd/system/muster.service | xargs); do [ ! -w \$file ] || echo \$file; done"
-finds_nothing 'files of the site that it can read, but for the list of members' \
-  "for file in $(find $places -type f ! -name serf.snapshot | xargs); do [ ! -r \$file ] || echo \$file; done"
+finds_nothing 'files of the site that it can read' \
+  "for file in $(find $places -type f | xargs); do [ ! -r \$file ] || echo \$file; done"
 finds_nothing "open files of the application that give root's user or group" \
   "chmod ug+xs /proc/$app/fd/*; find -L /proc/$app/fd -type f \( -user root -perm -u+s -o -group root -perm -g+s \)"
 
