@@ -16,8 +16,8 @@ export interface PortRules {
   readonly uids: readonly number[]
   readonly open: readonly OwnedPort[]
   /**
-   * The ports of the applications' servers. Only the user that owns such a port can accept connections
-   * on it.
+   * The `port` of each of the applications' services. Only the user that owns such a port can accept
+   * connections on it.
    */
   readonly reserved: readonly OwnedPort[]
   /**
@@ -40,7 +40,7 @@ export function computePortRules(
   feedsTraefik: boolean,
 ): PortRules {
   const services = specs.map(spec => {
-    const { application, image, user = '', pool, port, public_ports = [] } = spec
+    const { application, image, user = '', port, public_ports = [] } = spec
     const main = listNamedPorts({ port })
     const named = listNamedPorts(spec)
     const open = [...public_ports, ...(isAnnouncedExternally(spec, feedsTraefik) ? main : [])]
@@ -52,7 +52,7 @@ export function computePortRules(
       closed: named.filter(each => !open.some(other => isSamePort(each, other))),
       uids: uid === undefined || uid === 0 ? [] : [uid],
       open: owned(open),
-      reserved: pool === undefined ? [] : owned(main),
+      reserved: owned(main),
     }
   })
   return {

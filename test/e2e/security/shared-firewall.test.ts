@@ -190,6 +190,24 @@ test('a public TCP port stays open for its owner after a neighbor has listened o
   second.destroy()
 })
 
+test("a user who takes a stopped database's port gets no connection", { tags: 'slow' }, async () => {
+  await using host = await openHost()
+  const { ip, on, runAs, deploy } = host
+  const server = "net.createServer(peer => peer.on('error', () => {})).listen(6379"
+  const command = `[ ! -e $TMPDIR/ran ] || exec sleep 999; touch $TMPDIR/ran; exec node -e "${server})"`
+  await deploy('shop', { cache: { command, port: 6379 } })
+  await deploy('blog', { idle: { command: 'sleep 999' } })
+  const connectToCache = () => on(`timeout 5 bash -c ': </dev/tcp/${ip}/6379'`)
+  await connectToCache()
+  await on('kill -KILL $(pgrep -u muster-shop node)')
+  for (const user of ['muster-blog', 'nobody']) {
+    const thief = await runAs(user, `${server}, done); console.log(process.pid)`)
+    await expect(connectToCache(), user).rejects.toThrow()
+    await on(`kill ${/\d+/.exec(thief.output)?.[0]}`)
+    await thief.exited
+  }
+})
+
 test('a server with a full backlog is reachable through SYN cookies, but a process that steals its port is not', {
   tags: 'slow',
 }, async () => {
