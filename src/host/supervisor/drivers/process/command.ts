@@ -106,7 +106,12 @@ export function buildSpawnCommand(spec: ServiceSpec, overrides: CommandOptions =
   const layer =
     writableLayer === undefined
       ? undefined
-      : enterLayer(writableLayer, { uid: account.uid, noNewPrivileges, hostPaths: spec.host_paths })
+      : enterLayer(writableLayer, {
+          uid: account.uid,
+          noNewPrivileges,
+          hostPaths: spec.host_paths,
+          inherited,
+        })
   const variables = {
     ...DEFAULT_VARIABLES,
     ...inherited,

@@ -14,6 +14,8 @@ export interface HostView {
   readonly own: Readonly<Record<string, string>>
   /** Undefined for a release from before Muster isolated applications, which sees most of the host. */
   readonly hostPaths: readonly string[] | undefined
+  /** The variables that the process inherits from the host. It sees the certificates that they name. */
+  readonly inherited: NodeJS.ProcessEnv
   /** False if the process may run setuid programs such as `sendmail`, which write to the host's files. */
   readonly isReadOnly: boolean
 }
@@ -36,6 +38,7 @@ const SYSTEM_DIRECTORIES = [
   '/var/cache/fontconfig',
   '/opt/muster',
 ]
+const TRUST_VARIABLE = /(CA_CERTS|CA_BUNDLE|CAINFO|CAFILE|^SSL_CERT_(FILE|DIR)|^PIP_CERT)$/i
 const PACKAGES = '/var/lib/dpkg'
 const PACKAGE_DIRECTORY = '^/(opt|var/(lib|cache|spool))/[^/]+$'
 /**
@@ -57,6 +60,7 @@ export function buildEnterScript({
   applicationDirectory,
   own,
   hostPaths,
+  inherited,
   isReadOnly,
 }: HostView): string {
   for (const path of hostPaths ?? []) assertTrustedPath(resolve(path))
@@ -64,6 +68,13 @@ export function buildEnterScript({
   const system = (hostPaths ? listSystemDirectories(isReadOnly) : listTopDirectories()).filter(path =>
     existsSync(path),
   )
+  const certificates = listCertificatePaths(inherited)
+  const visible = [...system, ...given].map(path => realpathSync(path))
+  const hiddenCertificates = withoutNested([
+    ...visible,
+    ...certificates.map(path => realpathSync(path)),
+  ]).filter(path => !visible.includes(path))
+  const files = hiddenCertificates.filter(path => !statSync(path).isDirectory())
   const rootDevice = statSync('/').dev
   const bind = (path: string, isWritable: boolean): Mount => [
     path,
@@ -78,6 +89,7 @@ export function buildEnterScript({
     `nosuid,nodev,${options}`,
   ]
   const mounts = [
+    ...hiddenCertificates.map(path => bind(path, false)),
     // A disk that is mounted in one of these directories stays writable.
     ...withoutNested(system.map(path => realpathSync(path))).map(path =>
       bind(path, !isReadOnly || statSync(path).dev !== rootDevice),
@@ -94,8 +106,11 @@ export function buildEnterScript({
   ]
   // This directory is empty on the host, so the new root can be assembled there.
   const root = `${realpathSync(applicationDirectory)}/current`
+  const outside = withoutNested([...system, ...given, ...certificates]).filter(path =>
+    certificates.includes(path),
+  )
   const links = withoutNested(
-    [...system, ...given, applicationDirectory].filter(path => realpathSync(path) !== path),
+    [...system, ...given, ...outside, applicationDirectory].filter(path => realpathSync(path) !== path),
   )
   const escape = (path: string) =>
     path.replace(/[\s\\#]/g, each => `\\${each.charCodeAt(0).toString(8).padStart(3, '0')}`)
@@ -108,7 +123,8 @@ export function buildEnterScript({
   return [
     'mask=$(umask); umask 022',
     command('mount', '-n', '-t', 'tmpfs', '-o', 'nosuid,nodev,mode=755,unbindable', 'tmpfs', root),
-    command('mkdir', '-p', `${root}/.host`, ...links.map(path => root + dirname(path))),
+    command('mkdir', '-p', `${root}/.host`, ...[...links, ...files].map(path => root + dirname(path))),
+    ...files.map(path => `: >${shellQuote(root + path)}`),
     ...links.map(path => command('ln', '-sT', realpathSync(path), root + path)),
     `printf '%s\\n' ${table.map(shellQuote).join(' ')} >${shellQuote(`${root}/.host/fstab`)}`,
     command('mount', '-n', '--all', '--fstab', `${root}/.host/fstab`),
@@ -154,14 +170,30 @@ function listPackageDirectories(): string[] {
 /** Root mounts the path, so a symlink in it could open a directory that only root may enter. */
 function assertTrustedPath(path: string): void {
   if (!existsSync(path)) throw new LaunchError(`host_paths: ${path} doesn't exist on this host`)
+  const parent = findChangeableParent(path)
+  if (parent !== undefined)
+    throw new LaunchError(
+      `host_paths: an application can change ${parent}. List that directory instead of ${path}`,
+    )
+}
+
+function listCertificatePaths(variables: NodeJS.ProcessEnv): string[] {
+  return Object.entries(variables)
+    .flatMap(([name, value = '']) =>
+      TRUST_VARIABLE.test(name) ? value.split(':') : (value.match(/(?<=\.trustStore=)\S+/g) ?? []),
+    )
+    .flatMap(path => (path.startsWith('/') && existsSync(path) ? resolve(path) : []))
+    .filter(path => findChangeableParent(path) === undefined)
+}
+
+function findChangeableParent(path: string): string | undefined {
   for (const each of new Set([path, realpathSync(path)]))
     for (let parent = dirname(each); parent !== '/'; parent = dirname(parent)) {
       const { uid, gid, mode } = statSync(parent)
       if (uid >= APPLICATION_UID_MIN || mode & 0o002 || (gid >= APPLICATION_UID_MIN && mode & 0o020))
-        throw new LaunchError(
-          `host_paths: an application can change ${parent}. List that directory instead of ${path}`,
-        )
+        return parent
     }
+  return undefined
 }
 
 function withoutNested(paths: readonly string[]): string[] {

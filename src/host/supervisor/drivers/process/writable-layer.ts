@@ -51,6 +51,7 @@ interface LayerUser {
    */
   readonly noNewPrivileges: boolean
   readonly hostPaths: readonly string[] | undefined
+  readonly inherited: NodeJS.ProcessEnv
 }
 
 interface EnteredLayer {
@@ -79,6 +80,7 @@ export function enterLayer(path: string, user: LayerUser): EnteredLayer {
     applicationDirectory,
     own: listOwnDirectories(layer, realpathSync(applicationDirectory), user.uid),
     hostPaths: user.hostPaths,
+    inherited: user.inherited,
     isReadOnly: user.noNewPrivileges,
   })
   const unshare = [findSystemProgram('unshare'), '--mount', '--ipc', '--propagation=slave']
