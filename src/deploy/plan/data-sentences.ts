@@ -144,7 +144,7 @@ export const DATA_REFUSALS = {
     refusal: VolumeConsent<{ hasFiles: boolean; allLost: Names }>,
     { fileOption }: Wording,
   ) =>
-    `${volumeText(refusal)} is gone${refusal.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk. To restore a backup: muster restore${refusal.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}\nTo start ${refusal.hasFiles ? 'with these files' : 'EMPTY'}, ${consentText(refusal)}`,
+    `${volumeText(refusal)} is gone${refusal.hasFiles ? ', and the files in its place are of unknown age' : ''}. If it is on a separate disk, mount that disk${refusal.allLost.length > 0 ? `. To restore a backup: muster restore${refusal.allLost.map(name => shell` --volume ${name}`).join('')}${fileOption}` : ''}\nTo start ${refusal.hasFiles ? 'with these files' : 'EMPTY'}, ${consentText(refusal)}`,
   'volume-has-backup': (
     fields: Consent & {
       volume: string

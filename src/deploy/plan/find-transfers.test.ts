@@ -203,6 +203,18 @@ test('new hosts do not start with an empty volume if an offsite backup exists, a
   ])
 })
 
+test('a deploy offers the snapshots of a volume that was lost after the application was removed', async () => {
+  const site = await deployed()
+  await site.run({ ...db(), kind: 'remove' })
+  site.host('b').volumes.delete('shop_data')
+  const { refusals } = site.plan(db())
+  expect(refusals).toMatchObject([{ code: 'volume-has-backup' }, { code: 'volume-lost', allLost: [] }])
+  expect(resultOf(site, { ...db(), accepts: ['volume-lost'] })).toBe('')
+  const accepted = refusals.flatMap(each => ('choices' in each ? (each.choices[0]?.token ?? []) : []))
+  await site.run({ ...db(), accepted })
+  expect([hostsOfDatabase(site), site.host('b').volumes.get('shop_data')]).toEqual([['b'], [1]])
+})
+
 test("a deploy that can't reach the host with the data suggests a restore", async () => {
   const site = await deployed()
   site.host('b').isDown = true

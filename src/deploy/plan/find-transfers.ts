@@ -19,6 +19,7 @@ import type { Site } from './site.ts'
 import {
   checkRequestedSnapshots,
   chooseSnapshot,
+  isLostSinceRemoval,
   listRequestedSnapshots,
   latestHostTimeMs,
   requireSnapshotChoice,
@@ -116,6 +117,7 @@ function* findForeignSource(
   } else if (former && isLeftBehindWithConsent(site, former)) return undefined
   else if (
     former === undefined ||
+    isLostSinceRemoval(site, former) ||
     !application.hosts.some(({ destination }) => toHostLabel(destination) === former.host)
   ) {
     const snapshot = yield* requireSnapshotChoice(site, use, { former, isShared })

@@ -1,5 +1,4 @@
 /** The planner that deploys, restores, rollbacks and removals all share. It does no I/O. */
-import { EMPTY_RELEASE } from '../../replicas/applications/schema.ts'
 import { checkAddresses } from './addresses.ts'
 import { checkBindMounts } from './bind-mounts.ts'
 import { planBuilds } from './builds.ts'
@@ -36,7 +35,7 @@ import {
   type Step,
   withoutInput,
 } from './steps.ts'
-import { findActiveDeploy } from './switch.ts'
+import { findActiveDeploy, wasRemoved } from './switch.ts'
 import { emptyTarget } from './targets.ts'
 import { findTransfers } from './find-transfers.ts'
 import { planWithdrawals } from './withdrawals.ts'
@@ -123,7 +122,7 @@ function* applyRules(observedSite: Site): RuleResults<Goal | undefined> {
   if (volumes === undefined) return undefined
   const site = { ...observedSite, volumes }
   if (intent.kind === 'deploy') return yield* planDeploy(site, intent)
-  if (intent.kind !== 'remove' && findActiveDeploy(site.members)?.release === EMPTY_RELEASE) {
+  if (intent.kind !== 'remove' && wasRemoved(site.members)) {
     yield { code: 'was-removed' }
     return
   }

@@ -8,14 +8,15 @@ import {
   type ListedSnapshot,
   SKEW_MS_MAX,
 } from '../../replicas/backups/index.ts'
-import type { Volume } from '../../replicas/applications/schema.ts'
+import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
 import { buildVolumeConsent, isConsentGiven } from './consent.ts'
 import type { Member, Restore } from './facts.ts'
 import type { KnownVolume } from './known-volumes.ts'
 import { listDataAndBackupHosts } from './secrets.ts'
 import type { Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
-import { classifyUnusedVolume } from './volume-rules.ts'
+import { findActiveDeploy } from './switch.ts'
+import { classifyUnusedVolume, hasHostLostVolume } from './volume-rules.ts'
 
 export interface VolumePlacement {
   /** The copy of the volume that currently holds the data. */
@@ -105,7 +106,9 @@ export function* requireSnapshotChoice(
   const { former } = place
   const known = former ? [] : site.volumes.filter(({ name }) => name === use.name)
   const unused = known.find(volume => isSameVolume(volume, use) && !volume.isCurrent)
-  const isEmptied = unused !== undefined && classifyUnusedVolume(site, unused) === 'unused-volume-empty'
+  const isEmptied =
+    isLostSinceRemoval(site, former) ||
+    (unused !== undefined && classifyUnusedVolume(site, unused) === 'unused-volume-empty')
   if (known.length > 0 && !isEmptied) return undefined
   const all = listVolumeSnapshots(site, use, place).all.filter(
     ({ reason }) => reason === undefined || (isEmptied && reason === 'removed'),
@@ -117,11 +120,11 @@ export function* requireSnapshotChoice(
   const chosen = choices.find(({ token }) => isConsentGiven(site, token))
   if (chosen !== undefined || all.length === 0) return chosen?.snapshot
   // Choose the `--accept` token with which the operator can continue without a snapshot. If a host has
-  // a record of the volume, reuse the token of the `volume-left` refusal. Otherwise all hosts are new,
+  // a record of the volume, reuse the token of the refusal about it. Otherwise all hosts are new,
   // and the token would be the same as in the application's very first deploy. Including the latest
   // snapshot's ID makes it different.
   const { token } = former
-    ? buildVolumeConsent(site, 'volume-left', former)
+    ? buildVolumeConsent(site, isEmptied ? 'volume-lost' : 'volume-left', former)
     : unused
       ? buildVolumeConsent(site, 'unused-volume-empty', unused)
       : buildVolumeConsent(site, 'volume-has-backup', { ...use, generation: 0 }, all[0]?.id)
@@ -129,12 +132,23 @@ export function* requireSnapshotChoice(
     yield {
       code: 'volume-has-backup',
       volume: use.name,
-      lost: former?.host,
+      lost: isEmptied ? undefined : former?.host,
       isEmptied,
       choices: choices.slice(0, CANDIDATES_MAX),
       token,
     }
   return undefined
+}
+
+/** A removed application has no release that a restore could start, so its deploy offers the snapshots. */
+export function isLostSinceRemoval(
+  { members }: Pick<Site, 'members'>,
+  volume: KnownVolume | undefined,
+): boolean {
+  const { agent } = members.find(({ label }) => label === volume?.host) ?? {}
+  // The deploy that loads the snapshot begins with a stop, which takes the place of the removal.
+  const isStopped = findActiveDeploy(members)?.release.startsWith(EMPTY_RELEASE) === true
+  return volume !== undefined && isStopped && hasHostLostVolume(agent, volume)
 }
 
 /**

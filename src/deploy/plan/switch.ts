@@ -1,6 +1,11 @@
 /** Decides which hosts still need to switch to a release, and chooses the number of its deploy. */
 import { listAffectedDatabases } from '../../replicas/applications/index.ts'
-import { type Deploy, isPartialRelease, type Release } from '../../replicas/applications/schema.ts'
+import {
+  type Deploy,
+  EMPTY_RELEASE,
+  isPartialRelease,
+  type Release,
+} from '../../replicas/applications/schema.ts'
 import type { Agent } from '../protocol/survey.ts'
 import { labelsOf } from './facts.ts'
 import type { Switch } from './steps.ts'
@@ -70,6 +75,10 @@ export function planReleaseSwitch<Host extends SwitchMember>(
 export function findActiveDeploy(members: readonly SwitchMember[]): Deploy | undefined {
   const deploys = members.flatMap(({ agent }) => agent.application.complete[0] ?? [])
   return deploys.sort((a, b) => b.number - a.number)[0]
+}
+
+export function wasRemoved(members: readonly SwitchMember[]): boolean {
+  return findActiveDeploy(members)?.release === EMPTY_RELEASE
 }
 
 /**

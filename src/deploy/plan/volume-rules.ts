@@ -25,7 +25,7 @@ import {
   type VolumeUse,
   listWritableMounts,
 } from '../../replicas/applications/index.ts'
-import { EMPTY_RELEASE, type Volume } from '../../replicas/applications/schema.ts'
+import type { Volume } from '../../replicas/applications/schema.ts'
 import { type CarryOverArguments, pairAbandonedWithEmptyVolumes } from './carry-over.ts'
 import { buildLossConsent, buildVolumeConsent, isConsentGiven, isLossAccepted } from './consent.ts'
 import { labelsOf, type Member } from './facts.ts'
@@ -33,7 +33,7 @@ import type { KnownVolume } from './known-volumes.ts'
 import type { Refusal } from './sentences.ts'
 import { listHostsWithRoles, type Site } from './site.ts'
 import type { RuleResults, Transfer } from './steps.ts'
-import { findActiveDeploy } from './switch.ts'
+import { findActiveDeploy, wasRemoved } from './switch.ts'
 import { coversWrittenPath } from './files-outside-volumes.ts'
 
 type Service = ApplicationSpec['services'][number]
@@ -52,11 +52,8 @@ const PLAUSIBLE_GENERATION_MAX = 2 ** 31
  */
 export function* planVolumes(site: Site, { services }: ApplicationSpec): RuleResults<Volume[]> {
   const { intent, volumes, facts } = site
-  // A rollback keeps the running databases. If the application was removed, no databases are running,
-  // so the rollback starts those of the earlier release instead.
-  const keepsDatabases =
-    intent.kind === 'rollback' && findActiveDeploy(site.members)?.release !== EMPTY_RELEASE
-  const next = keepsDatabases ? listRollbackVolumes(site, services) : listUsedVolumes(services)
+  const next =
+    intent.kind === 'rollback' ? listRollbackVolumes(site, services) : listUsedVolumes(services)
   const left = [
     ...checkExistingVolumes(
       { ...site, volumes: listVolumesAfterTransfers(site, next) },
@@ -585,9 +582,10 @@ function listRollbackVolumes(
 
 /**
  * Returns the names of all lost volumes. A restore has to include all of them, because the application
- * can't start while any volume is lost.
+ * can't start while any volume is lost. Returns none for a removed application, which can't be restored.
  */
 function listLostVolumes({ volumes, members }: Pick<Site, 'members' | 'volumes'>): string[] {
+  if (wasRemoved(members)) return []
   const lost = volumes.filter(
     volume =>
       volume.isCurrent &&
@@ -600,7 +598,10 @@ function listLostVolumes({ volumes, members }: Pick<Site, 'members' | 'volumes'>
  * Returns true if a host has lost a volume. That includes a host with no record of the volume, which
  * means that the host was reinstalled.
  */
-function hasHostLostVolume(agent: Member['agent'] | undefined, { name, ip }: KnownVolume): boolean {
+export function hasHostLostVolume(
+  agent: Member['agent'] | undefined,
+  { name, ip }: KnownVolume,
+): boolean {
   const isRemembered = agent?.volumes.volumes.some(own => own.name === name && own.ip === ip)
   return agent !== undefined && (!isRemembered || agent.found[name]?.isLost === true)
 }

@@ -229,8 +229,8 @@ test('the data of a removed application survives a Docker prune', async () => {
   // Remove the volume explicitly, because a prune only removes it before Docker 23, or with `--all`.
   await engines.docker(2, 'volume', 'rm', 'books_data')
 
-  expect(await deploy(services, 2)).toContain('muster restore --volume data')
-  await muster(0, 'restore', '--volume', 'data', '--yes')
+  const [, token = ''] = / removed .*--accept (\w+)/.exec(await deploy(services, 2)) ?? []
+  await deploy(services, 0, '--accept', token)
   // The second start is the check of the restored data.
   expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1')
   expect(kept(2)).toContain('/data/a:x')
