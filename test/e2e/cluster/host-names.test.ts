@@ -32,8 +32,8 @@ test("commands accept a container's host name, even after the container was repl
 
   await tier.signal('s3-e8ec', 'KILL')
   await eventually(
-    () => balancer.process.output,
-    log => /a member failed.*s3-e8ec/.test(log),
+    () => muster('members'),
+    members => /s3-e8ec .*failed/.test(members),
   )
   expect(await json('force-leave', 's3')).toMatchObject({ node: 's3-e8ec', was: 'failed' })
   await expect(muster('history', 's3')).rejects.toThrow(/s3-0a1b \(left\) and s3-e8ec \(left\)/)
