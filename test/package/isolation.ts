@@ -337,7 +337,7 @@ function web(name: string) {
 }
 
 function worker(role: string) {
-  return { command: `python3 app.py ${role}` }
+  return { command: `python3 app.py ${role}`, host_paths: '/mnt' }
 }
 
 async function deploy(name: string, services: object, more = {}): Promise<void> {

@@ -43,7 +43,7 @@ assert.equal(buildOn(THREE_HOSTS), firstBuild, 'the rollback has NOT brought the
 console.log('muster: Next.js has lost no script, and no click on a page of the running release')
 
 async function commit(version: string, hosts: readonly string[]): Promise<void> {
-  const web = { ...nextService('/mnt/npm'), domains: [DOMAIN] }
+  const web = { ...nextService('/mnt/npm'), host_paths: '/mnt/npm', domains: [DOMAIN] }
   const file = { name: 'shop', hosts, services: { web } }
   writeFileSync(join(FOLDER, 'muster.yaml'), JSON.stringify(file))
   setNextVersion(FOLDER, version)

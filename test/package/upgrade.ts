@@ -7,6 +7,7 @@ import type { Host } from '../booted/host.ts'
 import { commit, installMuster, muster } from '../booted/laptop.ts'
 import { Build, runMuster } from '../formats/generate/builds.ts'
 import { eventually } from '../harness/wait.ts'
+import { ACCEPT, runAccepting } from '../support/accepting.ts'
 import { type Application, HOSTS, say } from './backups/site.ts'
 import {
   checkBackup,
@@ -172,8 +173,9 @@ async function upgrade(history: History, build: NewBuild, way: Way): Promise<voi
       await upgradeWithApt(build, second)
     }
     await installMuster(build.directory)
+    await blog.editService('front', { host_paths: '/mnt' })
     await commit('blog', 'third')
-    await blog.type('deploy')
+    await blog.type(`deploy ${ACCEPT}`)
     history.versions.get(blog)?.push('third')
     for (const host of HOSTS) {
       await checkRunsNewVersion(host)
@@ -194,7 +196,9 @@ async function upgradeWithApt(build: NewBuild, host: Host): Promise<void> {
 async function tryToUpgrade(build: NewBuild, by: Way['by'], host: Host) {
   if (by === 'apt') return await typeOn(host, `apt-get install -q -y ${build.package}`)
   await installMuster(build.directory)
-  const result = await muster('blog', 'deploy', '--canary-time', '0')
+  const result = await runAccepting(['deploy', '--canary-time', '0', ACCEPT], words =>
+    muster('blog', ...words),
+  )
   say(`blog$ muster deploy\n${result.output}`)
   return result
 }

@@ -122,9 +122,10 @@ async function deploy(name: string, options = ''): Promise<void> {
       command: 'perl tiny-app.pl web',
       domains: [`${name}.org`, `www.${name}.org`],
       env,
+      host_paths: '/mnt',
       scale: { min: 2, max: 4 },
     },
-    worker: { command: `perl tiny-app.pl ${role}`, env },
+    worker: { command: `perl tiny-app.pl ${role}`, env, host_paths: '/mnt' },
   }
   mkdirSync(cwd, { recursive: true })
   copyFileSync(TINY_APP, join(cwd, 'tiny-app.pl'))

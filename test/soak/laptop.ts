@@ -52,6 +52,7 @@ function applicationFile(name: string, site: Site): object {
       service,
       {
         command: `/mnt/node app.cjs ${name} ${service}`,
+        host_paths: '/mnt',
         hosts: ipsOf(servers),
         ...(service === 'web'
           ? {
@@ -69,7 +70,12 @@ function applicationFile(name: string, site: Site): object {
     services: {
       ...Object.fromEntries(services),
       ...(hasHook && {
-        tick: { command: '/mnt/node app.cjs shop tick', hosts: ipsOf(servers), schedule: '* * * * *' },
+        tick: {
+          command: '/mnt/node app.cjs shop tick',
+          host_paths: '/mnt',
+          hosts: ipsOf(servers),
+          schedule: '* * * * *',
+        },
       }),
     },
     balancer: {

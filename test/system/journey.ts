@@ -138,7 +138,12 @@ async function writeShop(): Promise<void> {
   await sh(`git init -q ${folder}; cp test/system/journey-app.cjs ${folder}/app.cjs
     cp test/system/journey-database.cjs ${folder}/database.cjs`)
   writeFileSync(`${folder}/hook.cjs`, HOOK, { mode: 0o755 })
-  const web = { command: '/mnt/node app.cjs', domains: [DOMAIN], env: { SECRET: '${SHOP_SECRET}' } }
+  const web = {
+    command: '/mnt/node app.cjs',
+    domains: [DOMAIN],
+    host_paths: '/mnt',
+    env: { SECRET: '${SHOP_SECRET}' },
+  }
   const orders = { ...web, command: '/mnt/node database.cjs', domains: [ROWS_DOMAIN], data: ['db'] }
   const file = {
     name: 'shop',

@@ -9,6 +9,7 @@ services:
     domains: [code.example.org]
     ready: { http: /up }
     assets: assets
+    host_paths: /mnt
     env: &env
       SECRET: ${SECRET}
       PGPASSWORD: ${DB_PASSWORD}
