@@ -229,7 +229,7 @@ test('the data of a removed application survives a Docker prune', async () => {
   // Remove the volume explicitly, because a prune only removes it before Docker 23, or with `--all`.
   await engines.docker(2, 'volume', 'rm', 'books_data')
 
-  const [, token = ''] = / removed .*--accept (\w+)/.exec(await deploy(services, 2)) ?? []
+  const [, token = ''] = / removed, .*--accept (\w+)/.exec(await deploy(services, 2)) ?? []
   await deploy(services, 0, '--accept', token)
   // The second start is the check of the restored data.
   expect(rowsOf('books_data')).toBe('start 1, end, start 1, end, start 1')
