@@ -94,7 +94,7 @@ async function travel(): Promise<void> {
 
   await withoutLoss('a rollback', async () => {
     await runAsPlanned('rollback')
-    await expectVersion('1')
+    await expectVersion('1', '2') // A rollback keeps the current secret.
   })
   await expectRows()
 
@@ -105,7 +105,7 @@ async function travel(): Promise<void> {
     await untilServed(load)
     await active.cutPower()
     await until(() => provider.holder === backup.name, 'the address has NOT moved')
-    await Promise.all([load.stop(), expectVersion('1', [backup])])
+    await Promise.all([load.stop(), expectVersion('1', '2', [backup])])
   }, OUTAGE_TIMEOUT_MS)
   assert(outage.lost > 0, 'the power loss has hit NO visitor, so it shows no failover')
   assert.equal(outage.doubled, 0, 'POSTs ran TWICE')
@@ -114,7 +114,7 @@ async function travel(): Promise<void> {
   await withoutLoss(`${active.name} boots, and serves again`, async () => {
     await active.boot()
     await untilBalances(active)
-    await expectVersion('1')
+    await expectVersion('1', '2')
   })
   assert.equal(provider.holder, backup.name, 'the address has moved BACK')
   // Either load balancer may have been active first, so the database's host may not have lost power
@@ -207,9 +207,9 @@ async function withoutLoss(title: string, step: (load: LoadGenerator) => Promise
 /**
  * Checks that each of these hosts serves new clients, and that all responses come from this version.
  */
-async function expectVersion(version: string, serving = hosts): Promise<void> {
+async function expectVersion(version: string, secret = version, serving = hosts): Promise<void> {
   const wanted = serving.map(({ name }) =>
-    JSON.stringify({ host: name, version, secret: secretOf(version) }),
+    JSON.stringify({ host: name, version, secret: secretOf(secret) }),
   )
   const isDecided = ({ byServer, lost }: LoadStats) =>
     lost > 0 ||
