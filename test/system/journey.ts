@@ -69,7 +69,8 @@ async function travel(): Promise<void> {
   await withoutLoss('a second deploy', async () => {
     await change('2')
     const lines = await runAsPlanned('deploy')
-    assert(lines.length < LINES_MAX, 'the output is too LONG') // without JSON, the URL adds one line
+    assert(isShort(lines), 'the output is too LONG') // without JSON, the URL adds one line
+    assert(!isShort([...lines, ...lines]), 'any output counts as short')
     await expectVersion('2')
   })
   await expectRows()
@@ -125,6 +126,11 @@ async function travel(): Promise<void> {
     await dataHost.boot()
   }
   await expectRows()
+}
+
+/** Doesn't count the lines that report a slow step's progress, because a busy machine adds them. */
+function isShort(lines: readonly string[]): boolean {
+  return lines.filter(line => !/\(after \d+ (s|min)\)$/.test(line)).length < LINES_MAX
 }
 
 async function crash(host: Host, script: string): Promise<void> {
