@@ -160,7 +160,7 @@ async function writeShop(): Promise<void> {
   writeFileSync(`${folder}/muster.yaml`, JSON.stringify(file))
 }
 
-/** Each version has its own secret, to check that a rollback also restores the secret. */
+/** Each version has its own secret, to check which one a rollback uses. */
 function secretOf(version: string): string {
   return `password-of-${version}`
 }

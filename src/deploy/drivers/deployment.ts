@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import { type ApplicationSpec, toHostLabel } from '../../application/index.ts'
 import { assert, joinNames, messageOf } from '../../base/tools/index.ts'
 import { describeTransfers } from '../../balancer/drain/sentences.ts'
+import { listNewSinglePoints } from '../../replicas/applications/index.ts'
 import { type Facts, type Intent, labelsOf, filterMembers } from '../plan/facts.ts'
 import { judgeShortage, listMinimums } from '../plan/scale.ts'
 import { mayReceiveSecret, type Secret } from '../plan/secrets.ts'
@@ -506,7 +507,6 @@ export class Deployment implements DeployDriver, Disposable {
       (input.job &&
         (await callHost(work, input.job, 'singlePoints', {}).catch(() => undefined))?.lines) ||
       []
-    const withoutAge = (line: string) => line.replace(/\d+ minutes?/g, '')
     const linesBefore = await readSinglePoints()
     const outcome = await runReleaseSwitch(input, this.#pace, work)
     if (outcome === 'overtaken' || outcome === 'unknown') return outcome
@@ -514,9 +514,7 @@ export class Deployment implements DeployDriver, Disposable {
     if (outcome !== 'failed')
       await Promise.allSettled(hosts.map(host => callHost(work, host, 'detectRegenerated', {})))
     await this.pruneReleases(hosts)
-    const lines = (await readSinglePoints()).filter(
-      line => !linesBefore.map(withoutAge).includes(withoutAge(line)),
-    )
+    const lines = listNewSinglePoints(linesBefore, await readSinglePoints())
     if (lines.length > 0) this.note({ code: 'single-points', lines })
     return outcome
   }

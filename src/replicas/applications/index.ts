@@ -26,7 +26,7 @@ export { findStoredVolumes, listServicesUsingVolume } from './drivers/stored-vol
 export { DiskWatch } from './drivers/disk-watch.ts'
 export { UsageMeter } from './drivers/usage.ts'
 export { gidsInUse, killProcessesInLayers } from './drivers/leftovers.ts'
-export { describeSinglePointsOfFailure } from './single-points.ts'
+export { describeSinglePointsOfFailure, listNewSinglePoints } from './single-points.ts'
 export { SECTION_FIELDS, SERVICE_FIELDS } from './release-fields.ts'
 export { StoredRelease, toStoredRelease, toStoredService } from './stored-release.ts'
 export type { Topology } from './topology.ts'

@@ -22,6 +22,7 @@ interface BackupState {
 const EFFECTS = {
   down: 'down',
   entry: 'down, because no other host is a load balancer',
+  unconfirmed: 'down, and no other host has confirmed a backup of its current data yet',
   dns: 'down until you change DNS, unless another load balancer in front of the hosts redirects the traffic. balancer.failover.hook can change DNS for you',
 }
 
@@ -46,6 +47,15 @@ export function describeSinglePointsOfFailure(
     })
     return `if ${host} dies, ${parts.join('; ')}`
   })
+}
+
+/** Leaves out the lines that only differ because a backup has aged, or has been confirmed meanwhile. */
+export function listNewSinglePoints(before: readonly string[], after: readonly string[]): string[] {
+  const backup = /down until you restore a backup.*? of writes/g
+  const known = new Set(before.map(line => line.replace(backup, '')))
+  return after.filter(line =>
+    ['', EFFECTS.unconfirmed].every(state => !known.has(line.replace(backup, state))),
+  )
 }
 
 function listHostFailureLosses(
@@ -100,7 +110,7 @@ function describeServiceLoss(
     .map(({ name, host }) => reports.find(each => each.name === name && each.host === host))
     .map(report => Math.max(report?.copyMs ?? 0, report?.offsiteMs ?? 0))
   if (times.length === 0) return EFFECTS.down
-  if (times.includes(0)) return 'down, and no other host has confirmed a backup of its current data yet'
+  if (times.includes(0)) return EFFECTS.unconfirmed
   const minutes = Math.max(1, Math.ceil((nowMs - Math.min(...times)) / 60_000))
   return `down until you restore a backup, which would currently lose the last ${formatCount(minutes, 'minute')} of writes`
 }
