@@ -4,8 +4,8 @@
 # Writes a tar archive of a root file system with the given Debian packages to standard output, for `docker import`. The
 # tests build their images this way because no registry is reachable.
 set -eu
-root=$SITE_FILES/image-$1
-mkdir "$root" && mount -t tmpfs tmpfs "$root" && mkdir "$root/upper" "$root/work"
+root=$(mktemp -d "$SITE_FILES/image-$1.XXXXXX")
+mount -t tmpfs tmpfs "$root" && mkdir "$root/upper" "$root/work"
 mount -t overlay -o "lowerdir=$SITE_ROOT,upperdir=$root/upper,workdir=$root/work" overlay "$root"
 cp test/package/deploy/postgres.sh test/package/deploy/mariadb.sh "$root"
 [ "$1" != postgresql ] || chroot "$root" sh -c 'groupadd -og 999 postgres && useradd -rou 999 -g 999 -d /var/lib/postgresql postgres'
