@@ -9,7 +9,7 @@ import { chooseBackupHost } from './secrets.ts'
 import { listHostsWithRoles, type Site } from './site.ts'
 import type { RuleResults } from './steps.ts'
 
-/** What happens to one former host. */
+/** The plan for removing one former host. */
 interface Removal extends FormerHost {
   /** Undefined if the host can't be reached, or is another machine by now. */
   readonly reached: Member | undefined

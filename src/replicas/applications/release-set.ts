@@ -23,7 +23,7 @@ export interface ReleaseSet {
         readonly keepsDatabases?: boolean | undefined
       }
     | undefined
-  /** A release whose deploy has failed, but that still has servers. Its restrictions stay in force. */
+  /** A release whose deploy has failed, but that still has servers. Its restrictions still apply. */
   readonly rejected?: string | undefined
   /** The ID of the release that the running databases belong to. */
   readonly databases?: string | undefined

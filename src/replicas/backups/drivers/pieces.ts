@@ -17,7 +17,7 @@ export interface Piece {
 export type ReadPiece = (piece: Piece) => Promise<{ size: number; base64: string }>
 
 /**
- * What a token allows: `pull` reads a host's repository, and `push` uses the inbox that the host has on its
+ * A token's rights: `pull` reads a host's repository, and `push` uses the inbox that the host has on its
  * backup host.
  */
 type Purpose = 'pull' | 'push'
