@@ -51,6 +51,7 @@ export {
 export { createDownloadCommands } from './release/downloads.ts'
 export {
   recreateApplication,
+  withCurrentIsolation,
   restrictOriginToHost,
   createReleaseOrigin,
   hashService,

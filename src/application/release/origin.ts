@@ -3,7 +3,7 @@
  * the application's current hosts. This file does no I/O.
  */
 import { createHmac } from 'node:crypto'
-import { toStoredService } from '../../replicas/applications/index.ts'
+import { isContainer, toStoredService } from '../../replicas/applications/index.ts'
 import type { DeclaredService, Origin } from '../../replicas/applications/schema.ts'
 import { hasAddress } from '../file/addresses.ts'
 import {
@@ -83,6 +83,27 @@ export function recreateApplication(
     lacksIsolation: !isIsolated,
     lacksSitePart: !('site' in trees),
   }
+}
+
+/**
+ * Returns an earlier release that is isolated if the current one is. A release from before the isolation
+ * declares no exceptions, so it gets those of the current one.
+ */
+export function withCurrentIsolation(earlier: Origin, current: Origin): Origin {
+  if (earlier.isIsolated || !current.isIsolated) return earlier
+  const services = earlier.services.map(service => {
+    const now = current.services.find(({ name }) => name === service.name)?.written.settings
+    const { shared_with = [], host_paths, cloud_metadata } = now ?? {}
+    const settings = {
+      ...service.written.settings,
+      shared_with,
+      ...(host_paths && !isContainer(service.written) && { host_paths }),
+      ...(cloud_metadata && { cloud_metadata }),
+    }
+    const written = { ...service.written, settings }
+    return { ...service, written, digest: hashService(earlier.salt, written) }
+  })
+  return { ...earlier, services, isIsolated: true }
 }
 
 /**

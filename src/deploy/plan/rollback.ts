@@ -2,6 +2,7 @@
 import {
   recreateApplication,
   type ApplicationSpec,
+  withCurrentIsolation,
   withCurrentSecrets,
   withCurrentVolumes,
 } from '../../application/index.ts'
@@ -42,7 +43,7 @@ export function* planRollback(
   const today = site.volumes.filter(({ isCurrent, isTrusted }) => isCurrent && isTrusted)
   const earlier = past && (yield* history.resolveCurrentOrigin(past, today))
   if (past === undefined || earlier === undefined) return undefined
-  const origin = yield* keepCurrentSecrets(site, earlier)
+  const origin = yield* keepCurrentProtection(site, earlier)
   const written = recreateApplication(origin, site.application)
   const application = withCurrentVolumes(written, today)
   const trees = yield* findRollbackTrees(site, past, origin, application)
@@ -69,10 +70,11 @@ export function* planRollback(
 }
 
 /**
- * An earlier secret may have leaked, or the database may no longer accept it. Only the restart of a
+ * Keeps the current secrets and isolation. An earlier secret may have leaked, or the database may no
+ * longer accept it. Only the restart of a
  * release that a failed command has stopped is exact.
  */
-function* keepCurrentSecrets({ history, intent }: Site, earlier: Origin): RuleResults<Origin> {
+function* keepCurrentProtection({ history, intent }: Site, earlier: Origin): RuleResults<Origin> {
   const current = history.running ?? history.releases[0]
   if (current === undefined || (intent.kind === 'rollback' && intent.isRecovery)) return earlier
   const services = current.origin.services.flatMap(service => {
@@ -80,7 +82,8 @@ function* keepCurrentSecrets({ history, intent }: Site, earlier: Origin): RuleRe
     return written ? { ...service, written } : []
   })
   const secrets = history.collectSecrets(current)
-  const { origin, kept, built } = withCurrentSecrets(earlier, { ...current.origin, services, secrets })
+  const now = { ...current.origin, services, secrets }
+  const { origin, kept, built } = withCurrentSecrets(withCurrentIsolation(earlier, now), now)
   if (kept.length > 0) yield { code: 'secrets-kept', names: kept }
   if (built.length > 0) yield { code: 'secrets-built-in', names: built }
   return origin

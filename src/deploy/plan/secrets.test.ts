@@ -76,6 +76,22 @@ test('an application from before the isolation is told what it loses, and asked 
   expect(site.plan({ version: 3 }).refusals).toEqual([])
 })
 
+test('a rollback to a release from before the isolation stays isolated, with the current exceptions', async () => {
+  const site = new ModelSite('lan')
+  const web = { command: 'serve', domains: '*' }
+  await site.run({ file: { services: { web } } })
+  for (const { origin, settings } of site.host('a').application('shop').stored.values()) {
+    delete origin?.isIsolated
+    delete settings.services['shop_web']?.['host_paths']
+  }
+  await site.run({ version: 2, file: { services: { web: { ...web, host_paths: ['/srv/fonts'] } } } })
+  await site.run({ kind: 'rollback' })
+  expect(site.host('a').running('shop')).toMatchObject({
+    origin: { isIsolated: true },
+    settings: { services: { shop_web: { host_paths: ['/srv/fonts'] } } },
+  })
+})
+
 test('sharing a database restarts nothing', async () => {
   const site = new ModelSite('lan')
   await site.run({ file: { services: { db: DB } } })
