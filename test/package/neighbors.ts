@@ -67,10 +67,9 @@ async function tryConnectionsAndRemove(network: string, number: number): Promise
     muster: async (name, ...args) => (await muster(name, ...args)).output,
   })
 
-  // The free pages of containerd's database keep a deleted container's variables, as free blocks of a disk do.
   const search = (host: Host, text: string) =>
     sh(
-      `grep -rlsaF -D skip --exclude-dir=io.containerd.metadata.v1.bolt -e '${text}' ${host.disk} ${host.root}/run ${host.root}/var/lib/docker || :`,
+      `grep -rlsaF -D skip -e '${text}' ${host.disk} ${host.root}/run ${host.root}/var/lib/docker || :`,
     )
   for (const host of hosts) assert.notEqual(await search(host, 'hush-'), '')
   for (const name of ['shop', 'blog']) await type(name, 'deploy', '--remove', ACCEPT)

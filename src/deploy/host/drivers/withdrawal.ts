@@ -9,6 +9,7 @@ import {
 } from '../../../replicas/applications/index.ts'
 import { Repository } from '../../../replicas/backups/index.ts'
 import type { ResponseFor } from '../../protocol/operations.ts'
+import { overwriteInContainerd } from './containerd.ts'
 import { listEntriesNewestFirst, removeRecursively } from './disk.ts'
 import type { HostFiles } from './host-files.ts'
 
@@ -23,6 +24,8 @@ export async function withdrawSecrets(
   const kept = [...complete.map(({ release }) => release), databases]
   const needed = new Set<string>()
   const former: string[] = []
+  const deleted = new Set<string>()
+  const remaining = new Set<string>()
   for (const file of listEntriesNewestFirst(files.paths.releases)) {
     const id = file.replace('.json', '')
     const release = kept.includes(id) ? readReleaseIfAny(stateDir, application, id) : undefined
@@ -39,6 +42,8 @@ export async function withdrawSecrets(
     )
     if (rest !== release)
       await writeFileAtomic(files.paths.release(id), JSON.stringify(toStoredRelease(rest)))
+    for (const secret of release.origin?.secrets ?? []) deleted.add(secret)
+    for (const secret of rest.origin?.secrets ?? []) remaining.add(secret)
     former.push(...(release.trees ?? []), ...(release.standbyTrees ?? []))
     for (const [name, service] of Object.entries(rest.settings.services))
       if (needsPassword(service)) needed.add(toShortName(name))
@@ -50,5 +55,6 @@ export async function withdrawSecrets(
     await files.deleteBuildCaches(work)
   }
   await files.deleteUnreferenced(withdrawal.everything ? undefined : former, work.onLine)
+  await overwriteInContainerd([...deleted.difference(remaining)])
   return { databases: [...needed], hasBackups: settings !== undefined }
 }
