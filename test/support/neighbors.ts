@@ -91,6 +91,8 @@ export async function checkEveryConnection(site: NeighborSite): Promise<void> {
   const env = { TARGETS: targets.join(' ') }
   const asContainer = (script: string) => ({ image: 'busybox', command: ['sh', '-c', script], env })
   const ownPort = `${serve('127.0.0.1:$((PORT + 15000))')} & until ${busybox} nc 127.0.0.1 $((PORT + 15000)) -e true; do sleep 0.1; done`
+  // A deploy starts all new containers of pulled images together, so a database may come up later.
+  const databases = `for each in $TARGETS; do case $each in own-*) until nc $(echo $each | cut -d= -f2 | tr : ' ') -e true; do sleep 0.1; done; esac; done`
   const never = { schedule: '0 0 1 1 *' }
   await site.deploy('blog', {
     ...perHost('db', { ...database, volumes: ['db:/data'] }),
@@ -101,7 +103,10 @@ export async function checkEveryConnection(site: NeighborSite): Promise<void> {
       ready: { tcp: true },
       env,
     }),
-    ...perHost('container', asContainer(`${probe('busybox', 'container')}; exec sleep 3600`)),
+    ...perHost(
+      'container',
+      asContainer(`${databases}; ${probe('busybox', 'container')}; exec sleep 3600`),
+    ),
     ...perHost('job', { ...never, command: probe(busybox, 'job'), env }),
     ...perHost('container-job', { ...never, ...asContainer(probe('busybox', 'container-job')) }),
   })
