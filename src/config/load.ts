@@ -11,7 +11,7 @@ import {
 } from './command.ts'
 import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
-import { type ReleaseSets, readReleaseSets } from './release-sets.ts'
+import { type ReleaseSets, readReleaseSets, type Tenancy } from './release-sets.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
 import { checkPathsUsedByRoot } from './root-paths.ts'
 import { FileSchema } from './schema.ts'
@@ -71,8 +71,7 @@ export interface AgentConfig extends CompleteSettings {
   readonly warnings: readonly string[]
   /** The releases whose settings were merged into this configuration, keyed by application. */
   readonly releaseSets: ReleaseSets
-  /** The applications whose release is from before Muster isolated applications. */
-  readonly unisolated: readonly string[]
+  readonly tenants: Readonly<Record<string, Tenancy>>
   /** The secret values in the releases of `releaseSets`. */
   readonly secrets: readonly string[]
   /** The secret values that `notify` may contain. */
@@ -104,7 +103,7 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
   const {
     releaseSets,
     leftOut,
-    unisolated,
+    tenants,
     applications,
     secrets,
     notifySecrets,
@@ -160,7 +159,7 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
       ...applications.get(spec.replicaOf ?? spec.name),
     })),
     releaseSets,
-    unisolated,
+    tenants,
     secrets,
     notifySecrets,
     mainService,

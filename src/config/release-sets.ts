@@ -1,6 +1,6 @@
 /** Merges the settings of deployed applications with the operator's settings, which take precedence. */
 import { isDeepStrictEqual } from 'node:util'
-import { messageOf } from '../base/tools/index.ts'
+import { type Address, messageOf, parseHostPort } from '../base/tools/index.ts'
 import type { ServiceSpec } from '../host/supervisor/index.ts'
 import {
   listApplications,
@@ -26,12 +26,18 @@ type ApplicationFields = Pick<
   'application' | 'applicationFolder' | 'isDatabase' | 'mounts' | 'writableLayer' | 'secrets'
 >
 
+/** What the firewall needs to know from an application's releases. */
+export interface Tenancy {
+  /** False for a release from before Muster isolated applications. */
+  readonly isIsolated: boolean
+  readonly addresses: readonly Address[]
+}
+
 interface LoadedReleaseSets {
   readonly releaseSets: ReleaseSets
   /** The applications that are deployed on this host, but aren't in `releaseSets`. */
   readonly leftOut: readonly string[]
-  /** The applications whose release is from before Muster isolated applications. */
-  readonly unisolated: readonly string[]
+  readonly tenants: Readonly<Record<string, Tenancy>>
   readonly sources: readonly SettingsSource[]
   readonly secrets: readonly string[]
   readonly notifySecrets: readonly string[]
@@ -57,7 +63,7 @@ export function readReleaseSets(
   const sources: SettingsSource[] = []
   const applications = new Map<string, ApplicationFields>()
   const secrets: string[] = []
-  const unisolated: string[] = []
+  const tenants: Record<string, Tenancy> = {}
   const notifySecrets: string[] = []
   const claimants: { name: string; balancer: unknown }[] = []
   const publicIps = readPublicIps(stateDir)?.ips
@@ -93,7 +99,7 @@ export function readReleaseSets(
       notifySecrets.push(...(read.notifySecrets ?? read.secrets.filter(({ length }) => length >= 8)))
       sources.push({ ...EMPTY_SOURCE, value, place, problems })
       releaseSets[name] = releaseSet
-      if (!read.isIsolated) unisolated.push(name)
+      tenants[name] = read.tenancy
       for (const [serviceName, service] of released)
         applications.set(serviceName, {
           application: name,
@@ -111,7 +117,7 @@ export function readReleaseSets(
     }
   }
   const leftOut = deployed.filter(name => !Object.hasOwn(releaseSets, name))
-  return { releaseSets, leftOut, unisolated, sources, secrets, notifySecrets, applications }
+  return { releaseSets, leftOut, tenants, sources, secrets, notifySecrets, applications }
 }
 
 /**
@@ -133,13 +139,26 @@ function readReleaseSet(stateDir: string, name: string, releaseSet: ReleaseSet) 
   // A release is isolated as soon as it is tried, so that the canary check sees the effect.
   const newest = releaseSet.tried?.release ?? releaseSet.complete
   let isIsolated = true
+  const addresses: Address[] = []
   const whole = computeReleaseSetSettings(releaseSet, id => {
     const release = readRelease(stateDir, name, id)
     secrets.push(...(release.origin?.secrets ?? []))
+    addresses.push(...listServiceAddresses(release))
     if (id === newest && release.origin) isIsolated = release.origin.isIsolated === true
     return release
   })
-  return { ...splitReleaseOnlySettings(whole), secrets, isIsolated }
+  return { ...splitReleaseOnlySettings(whole), secrets, tenancy: { isIsolated, addresses } }
+}
+
+/** Returns the addresses that a release gives its services in variables such as `DB_SERVICE_HOST`. */
+function listServiceAddresses({ settings }: Release): Address[] {
+  return Object.values(settings.services).flatMap(({ env = {} }) =>
+    Object.keys(env).flatMap(name => {
+      const prefix = /^(.+_SERVICE_)HOST$/.exec(name)?.[1]
+      const address = prefix && parseHostPort(`${env[name]}:${env[`${prefix}PORT`]}`, 0)
+      return address ? { ip: address.host, port: address.port } : []
+    }),
+  )
 }
 
 /**

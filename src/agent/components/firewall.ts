@@ -94,7 +94,9 @@ function followConfig({ sources }: Firewall, config: () => AgentConfig): void {
       name,
       user: applicationUserName(name),
       builder: builderUserName(name),
-      isIsolated: !config().unisolated.includes(name),
+      isIsolated: true,
+      addresses: [],
+      ...config().tenants[name],
     }))
 }
 

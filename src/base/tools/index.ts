@@ -163,6 +163,7 @@ export {
   findListeningPorts,
   type ListeningSocket,
   readListeningSockets,
+  readUdpSockets,
   describeListenFailure,
   describePortHolder,
   listPortHolders,

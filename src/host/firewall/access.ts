@@ -4,7 +4,7 @@
  * does no I/O.
  */
 import { isIP } from 'node:net'
-import { isWildcard } from '../../base/tools/index.ts'
+import { type Address, isWildcard } from '../../base/tools/index.ts'
 import type { HostPort, ServiceSpec } from '../supervisor/index.ts'
 import { isAnnouncedExternally, listNamedPorts, type OwnedPort } from './ports.ts'
 
@@ -93,6 +93,24 @@ export function listFoundPorts(
   return [...byCaller.values()].flatMap(ports => ports.slice(0, FOUND_PORTS_MAX))
 }
 
+/**
+ * Returns the UDP ports among `found` for this host's own rules, which apply to all its addresses. Users
+ * can have the same port at different addresses. Such a port is left out if one of them isn't an
+ * application, and is otherwise closed to all applications.
+ */
+export function listLocalUdpPorts(
+  found: readonly PortAccess[],
+  sockets: readonly FoundSocket[],
+  owners: ReadonlyMap<number, string>,
+): PortAccess[] {
+  const byPort = Map.groupBy(sockets, toKey)
+  return found.flatMap(each => {
+    const users = new Set(byPort.get(toKey(each))?.map(({ uid }) => owners.get(uid)))
+    if (each.protocol !== 'udp' || users.has(undefined)) return []
+    return users.size > 1 ? { ...each, callers: [] } : each
+  })
+}
+
 /** @param addresses the host's addresses besides its cluster address */
 export function toAnnouncedPorts(
   ports: readonly PortAccess[],
@@ -103,6 +121,22 @@ export function toAnnouncedPorts(
     [...new Set(same.flatMap(({ callers }) => callers))].join(),
   ])
   return { ...Object.fromEntries(entries), addresses: addresses.join() }
+}
+
+/**
+ * Returns what a host will announce about the applications' own services. A migration may connect to a
+ * new database before the announcement has arrived.
+ */
+export function listExpectedPorts(
+  ip: string,
+  applications: readonly { readonly name: string; readonly addresses: readonly Address[] }[],
+): AnnouncedPorts {
+  const entries = applications.flatMap(({ name, addresses }) =>
+    addresses
+      .filter(each => each.ip === ip)
+      .map(({ port }) => [toKey({ port, protocol: 'tcp' }), name]),
+  )
+  return Object.fromEntries(entries)
 }
 
 /** Ignores invalid entries, because they come from another host and end up in nftables rules. */

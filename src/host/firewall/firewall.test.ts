@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { makeServiceSpec } from '../supervisor/index.ts'
+import { listExpectedPorts, listLocalUdpPorts } from './access.ts'
 import { listAllowedMembers } from './members.ts'
 import { listSocketsToBlock, computePortRules, RecentPorts } from './ports.ts'
 import { computeTableName, buildTableCommands } from './table.ts'
@@ -56,4 +57,24 @@ test("another program's port stays open even if its socket is briefly missing fr
 
 test('two agents on the same host use different nftables tables', () => {
   expect(computeTableName('/a')).not.toBe(computeTableName('/b'))
+})
+
+test("an application may connect to its own database before the database's host has announced it", () => {
+  const applications = [{ name: 'blog', addresses: [{ ip: '10.0.0.2', port: 31_000 }] }]
+  expect(listExpectedPorts('10.0.0.2', applications)).toEqual({ 'tcp-31000': 'blog' })
+  expect(listExpectedPorts('10.0.0.3', applications)).toEqual({})
+})
+
+test("binding a neighbor's UDP port at another address doesn't give access to that port", () => {
+  const port = { port: 8125, protocol: 'udp' } as const
+  const owners = new Map([901, 902].map(uid => [uid, `of-${uid}`]))
+  const callersWith = (...uids: number[]) => {
+    const sockets = uids.map(uid => ({ ...port, uid, ip: '0.0.0.0' }))
+    return listLocalUdpPorts([{ ...port, callers: ['of-901'] }], sockets, owners)[0]?.callers
+  }
+  expect([callersWith(901), callersWith(901, 902), callersWith(901, 0)]).toEqual([
+    ['of-901'],
+    [],
+    undefined,
+  ])
 })

@@ -7,8 +7,11 @@ export interface OwnedPort extends HostPort {
 }
 
 export interface PortRules {
-  /** The ports that are blocked regardless of who listens on them. */
-  readonly closed: readonly HostPort[]
+  /**
+   * The ports that are blocked regardless of who listens on them. A UDP port with a `uid` still
+   * receives the responses to that user's requests.
+   */
+  readonly closed: readonly (HostPort & { readonly uid?: number })[]
   /**
    * The uids of the applications' users. Every port on which these users listen is blocked, except for
    * the ports in `open`.

@@ -22,20 +22,20 @@ export const CONTAINER_BRIDGE = /^(docker0|docker_gwbridge|br-[0-9a-f]{12}|(cni-
 const HAS_SOCKET = 'socket transparent 0'
 
 /**
- * An nftables expression that matches outgoing UDP packets that may be responses. It excludes DNS
- * queries and packets from Linux's ephemeral ports.
+ * An nftables expression that matches the incoming UDP packets that `heard` records. It excludes DNS
+ * responses and packets to Linux's ephemeral ports.
  *
- * The exclusion is needed because the `heard` set remembers that an untrusted host contacted a port
- * even after the port's socket is closed. A malicious application could arrange to receive a datagram
- * on every ephemeral port. The requests of the next program that uses one of those ports would then be
- * mistaken for responses and blocked.
+ * The exclusion is needed because the set remembers that an untrusted host contacted a port even after
+ * the port's socket is closed. A malicious application could arrange to receive a datagram on every
+ * ephemeral port. The requests of the next program that uses one of those ports would then be mistaken
+ * for responses and blocked.
  */
-const MAY_BE_RESPONSE = 'udp sport < 32768 udp dport != 53'
+const MAY_BE_REQUEST = 'udp dport < 32768 udp sport != 53'
 
 /**
- * The dynamic sets, to which the kernel adds entries as packets arrive. Each set exists for both IPv4
- * and IPv6, and its key starts with an IP address. A malicious application could exhaust a set, so the
- * rules must never block additional packets when a set is full.
+ * The dynamic sets that all users share, to which the kernel adds entries as packets arrive. Each set
+ * exists for both IPv4 and IPv6, and its key starts with an IP address. A malicious application could
+ * exhaust a set, so a full set must neither block additional packets nor open a known port.
  */
 const SETS = {
   /** The private addresses whose connections were blocked. */
@@ -44,18 +44,9 @@ const SETS = {
    * The local TCP addresses and ports from which an application tried to respond to an untrusted host.
    */
   learned: { key: ' . inet_service', size: 16_384, timeout: '10s' },
-  /** The untrusted hosts, such as DNS servers, that a local UDP port contacted first. */
-  asked: { key: ' . inet_service', size: 16_384, timeout: '3m' },
-  /** The untrusted hosts that contacted a local UDP port first. */
+  /** The untrusted hosts that contacted a local UDP port. */
   heard: { key: ' . inet_service', size: 16_384, timeout: '30s' },
 }
-
-/**
- * Declares the `clients` set, the fallback for when the `asked` set is full. It holds the local UDP
- * ports that sent a request to an untrusted host, so that the responses are still let in. It has room
- * for every port, plus entries that have expired.
- */
-const CLIENTS = `set clients { type inet_service; size 131072; flags dynamic, timeout; timeout ${SETS.asked.timeout}; }`
 
 /**
  * Returns the address family and name of an agent's nftables table. The name depends on `stateDir`,
@@ -131,7 +122,7 @@ export function parseMetadataCounters(listing: string): string {
  *   are only let through while the real server is ready.
  * - Only handshakes are rejected, so established connections stay open. A fragment that is too short to
  *   contain the TCP flags counts as a SYN.
- * - For UDP, the `asked` and `heard` sets record which side sent the first packet. They replace
+ * - For UDP, the sets `asked_UID` and `heard` record which side sent the first packet. They replace
  *   conntrack, and survive a change of the rules. Conntrack is only used with containers, because
  *   Docker has already enabled it then.
  * - Connections are reset rather than dropped, so that a new load balancer can retry immediately
@@ -153,8 +144,15 @@ export function buildTableCommands(
   const newFromUntrusted = `tcp flags & (syn | ack) != syn return${onlyUntrusted('iifname', 'saddr')}`
   const listPortNumbers = (ports: readonly HostPort[], wanted: string) =>
     ports.filter(({ protocol }) => protocol === wanted).map(({ port }) => port)
-  const unlessAsked = `udp dport @clients return
-    ${formatPerIpFamily(({ ip }) => `${ip} saddr . udp dport @asked_${ip} return`)}`
+  const closedUdp = closed.filter(({ protocol }) => protocol === 'udp')
+  const users = [...new Set(uids)]
+  const admitResponses = users.map(uid => {
+    const own = closedUdp.flatMap(each => (each.uid === uid ? each.port : []))
+    return formatPerIpFamily(
+      ({ ip }) =>
+        rule`udp dport ${own} ${`${ip} saddr . ${ip} daddr . udp dport @asked_${uid}_${ip}`} return`,
+    )
+  })
   const withUsers = (rules: string) => (uids.length > 0 ? rules : '')
   const sets = Object.entries(SETS).map(([name, { key, size, timeout }]) =>
     formatPerIpFamily(
@@ -163,7 +161,7 @@ export function buildTableCommands(
     ),
   )
   return `${buildBlockMetadataCommands(table)}table ${table} {
-    ${[...sets, CLIENTS].join('\n    ')}
+    ${[...sets, ...users.map(buildRequestChain)].join('\n    ')}
   chain refuse {
     meta l4proto udp drop
     ${formatPerIpFamily(({ ip, neighbors }) => `${ip} saddr { ${neighbors} } counter update @refused_${ip} { ${ip} saddr }`)}
@@ -174,17 +172,16 @@ export function buildTableCommands(
     ${newFromUntrusted}
     ${hasContainers ? 'ct direction reply return' : ''}
     ${hasContainers ? rule`fib daddr oifname ${bridges} goto refuse` : ''}
-    ${unlessAsked}
+    ${admitResponses.join('\n    ')}
     ${rule`tcp dport ${listPortNumbers(closed, 'tcp')} fib daddr type local goto refuse`}
     ${rule`udp dport ${listPortNumbers(closed, 'udp')} fib daddr type != unicast goto refuse`}
   }
   chain incoming {
     type filter hook input priority -110; policy accept;
     ${newFromUntrusted}
-    ${unlessAsked}
     ${rule`tcp dport ${listPortNumbers(open, 'tcp')} return`}
     ${formatPerIpFamily(({ ip }) => `${ip} daddr . tcp dport @learned_${ip} goto refuse`)}
-    ${withUsers(formatPerIpFamily(({ ip }) => `meta l4proto udp ${HAS_SOCKET} update @heard_${ip} { ${ip} saddr . udp dport }`))}
+    ${withUsers(formatPerIpFamily(({ ip }) => `${MAY_BE_REQUEST} ${HAS_SOCKET} update @heard_${ip} { ${ip} saddr . udp dport }`))}
   }
   chain owner {
     ${rule`tcp sport . meta skuid ${reserved.map(({ port, uid }) => `${port} . ${uid}`)} return`}
@@ -206,13 +203,25 @@ export function buildTableCommands(
     tcp flags & (syn | ack) != syn | ack return
     ${rule`tcp sport ${reserved.map(({ port }) => port)} jump owner`}${onlyUntrusted('oifname', 'daddr')}
     meta l4proto tcp goto answer
-    ${formatPerIpFamily(({ ip }) => `${MAY_BE_RESPONSE} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
-    ${formatPerIpFamily(({ ip }) => `update @asked_${ip} { ${ip} daddr . udp sport } return`)}
-    update @clients { udp sport }
+    ${rule`meta skuid vmap ${users.map(uid => `${uid} : goto requests_${uid}`)}`}
   }
 }
 ${formatPerIpFamily(({ ip }) => `flush set ${table} refused_${ip}`)}
 `
+}
+
+/**
+ * Returns the chain that records the untrusted hosts, such as DNS servers, that a user's UDP ports
+ * contacted first. Each user has its own sets, so it can't open or close another user's ports.
+ */
+function buildRequestChain(uid: number): string {
+  const key = (ip: string) => `${ip} daddr . ${ip} saddr . udp sport`
+  const asked = (ip: string) => `asked_${uid}_${ip}`
+  return `${formatPerIpFamily(({ ip, type }) => `set ${asked(ip)} { type ${type} . ${type} . inet_service; size 65536; flags dynamic, timeout; timeout 3m; }`)}
+  chain requests_${uid} {
+    ${formatPerIpFamily(({ ip }) => `${key(ip)} != @${asked(ip)} ${ip} daddr . udp sport @heard_${ip} goto answer`)}
+    ${formatPerIpFamily(({ ip }) => `update @${asked(ip)} { ${key(ip)} }`)}
+  }`
 }
 
 /**

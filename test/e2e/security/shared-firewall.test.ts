@@ -43,7 +43,9 @@ async function openHost() {
     on,
     runAs,
     deploy,
-    closedUdpPorts: async () => /udp dport .* fib .*/.exec(await on('nft -t list ruleset'))?.[0] ?? '',
+    closedUdpPorts: async () =>
+      /udp dport .* fib daddr type != unicast goto refuse/.exec(await on('nft -t list ruleset'))?.[0] ??
+      '',
     [Symbol.asyncDispose]: () => fleet[Symbol.asyncDispose](),
   }
 }
@@ -99,6 +101,42 @@ test("an application that floods the nftables table doesn't break its neighbor's
   await eventually(closedUdpPorts, ports => ports.includes('4000'))
   await on(`kill -USR2 ${/\d+/.exec(client.output)?.[0]}`)
   await client.untilOutput('resolved')
+})
+
+test("an application can't make the firewall open its neighbor's UDP port", {
+  tags: 'slow',
+}, async () => {
+  await using host = await openHost()
+  const { ip, on, runAs, deploy, closedUdpPorts } = host
+  for (const application of ['shop', 'blog'])
+    await deploy(application, { idle: { command: 'sleep 999' } })
+  const stranger = await addressToward(ip)
+  const server = await runAs(
+    'muster-shop',
+    `dgram.createSocket('udp4').on('message', text => console.log('got ' + text)).bind(4000, '${ip}', done)`,
+  )
+  await eventually(closedUdpPorts, ports => ports.includes('4000'))
+  await on(
+    `ip link add void type veth; ip link set void arp off up; ip addr add 198.18.0.1/15 dev void`,
+  )
+  // `blog` fills its sets, sends from the same port at another address, and then floods the socket list.
+  await runAs(
+    'muster-blog',
+    `const socket = dgram.createSocket('udp4').bind(4000, '198.18.0.1'); dgram.createSocket('udp4').bind(7001)
+      const send = n => socket.send('x', 9, n < 66000 ? '198.' + (18 + (n >> 16)) + '.' + (n >> 8 & 255) + '.' + (n & 255) : '${stranger}', () => n < 66000 ? send(n + 1) : done())
+      send(2)`,
+  )
+  await eventually(closedUdpPorts, ports => ports.includes('7001'))
+  await runAs(
+    'muster-blog',
+    `for (let n = 0; n < 6000; n++) dgram.createSocket('udp4').bind(0, '127.0.0.1'); setTimeout(done)`,
+  )
+  await eventually(closedUdpPorts, ports => !ports.includes('7001'))
+  await using socket = createSocket('udp4')
+  await new Promise(resolve => socket.send('from outside', 4000, ip, resolve))
+  await runAs('root', `dgram.createSocket('udp4').send('from root', 4000, '${ip}', done)`)
+  await server.untilOutput('got from root')
+  expect(server.output).not.toContain('from outside')
 })
 
 test("a datagram to an application's port doesn't block the requests of the next program that uses the port", {

@@ -165,53 +165,55 @@ const LISTENING = { tcp: '0A', udp: '07' }
 const UDP_ROWS_MAX = 4_096
 
 /**
- * Lists the listening sockets. If there are too many UDP sockets to read, it returns an empty list.
- * With a partial list, the firewall could block an application's port without noticing that another
- * program also uses that port.
+ * Lists the listening TCP sockets.
  * @param directory `/proc/net`, or `/proc/PID/net` for the network namespace of a process
  */
-export function readListeningSockets(
-  directory: string,
-  protocol: 'tcp' | 'udp' = 'tcp',
-): ListeningSocket[] {
-  const tables = [protocol, `${protocol}6`].map(table =>
-    tryProcAccess([], () => readListeningRows(`${directory}/${table}`, protocol)),
-  )
-  if (!tables.every(rows => rows !== undefined)) return []
-  return tables.flat().map(columns => {
-    const [hexIp = '', port = ''] = columns[1]?.split(':') ?? []
-    return {
-      ip: ipFromBytes(Buffer.from(hexIp, 'hex').swap32()) ?? '', // each group of four bytes is reversed
-      port: Number.parseInt(port, 16),
-      uid: Number(columns[7]),
-      name: `socket:[${columns[9]}]`,
+export function readListeningSockets(directory: string): ListeningSocket[] {
+  const rows: string[][] = []
+  for (const table of ['tcp', 'tcp6'])
+    for (const columns of readRows(`${directory}/${table}`)) {
+      // The kernel lists listeners first. Reading all connections of a busy host would block the agent.
+      if (columns[3] !== LISTENING.tcp) break
+      rows.push(columns)
     }
-  })
+  return rows.map(toSocket)
 }
 
 /**
- * Reads the rows of listening sockets from a table such as `/proc/net/tcp`. For TCP, the kernel lists
- * listeners first, so reading stops at the first connection, because reading all the connections of a
- * busy host would block the agent.
- * @returns undefined if a UDP table has more than `UDP_ROWS_MAX` rows
+ * Lists this host's listening UDP sockets. If there are too many to read, it returns `previous` without
+ * the sockets of the user who has the most, so that this user can't hide the others' sockets.
  */
-function readListeningRows(path: string, protocol: 'tcp' | 'udp'): string[][] | undefined {
-  const file = openSync(path, 'r')
+export function readUdpSockets(previous: readonly ListeningSocket[]): ListeningSocket[] {
+  const rows = ['udp', 'udp6'].flatMap(table => [...readRows(`/proc/net/${table}`).take(UDP_ROWS_MAX)])
+  if (rows.length < UDP_ROWS_MAX)
+    return rows.filter(columns => columns[3] === LISTENING.udp).map(toSocket)
+  const byUser = Map.groupBy(rows, columns => Number(columns[7]))
+  const [[most] = []] = [...byUser].sort(([, a], [, b]) => b.length - a.length)
+  return previous.filter(({ uid }) => uid !== most)
+}
+
+function toSocket(columns: readonly string[]): ListeningSocket {
+  const [hexIp = '', port = ''] = columns[1]?.split(':') ?? []
+  return {
+    ip: ipFromBytes(Buffer.from(hexIp, 'hex').swap32()) ?? '', // each group of four bytes is reversed
+    port: Number.parseInt(port, 16),
+    uid: Number(columns[7]),
+    name: `socket:[${columns[9]}]`,
+  }
+}
+
+/** Reads the rows of a table such as `/proc/net/tcp` as they are needed. */
+function* readRows(path: string): Generator<string[]> {
+  const file = tryProcAccess(undefined, () => openSync(path, 'r'))
+  if (file === undefined) return
   const buffer = Buffer.alloc(4_096)
-  const rows: string[][] = []
   let rest = ''
-  let rowCount = 0
   try {
     for (let size = readSync(file, buffer); size > 0; size = readSync(file, buffer)) {
       const lines = (rest + buffer.toString('latin1', 0, size)).split('\n')
       rest = lines.pop() ?? ''
-      for (const columns of lines.map(line => line.trim().split(/\s+/))) {
-        if (columns[3] === LISTENING[protocol]) rows.push(columns)
-        else if (protocol === 'tcp' && columns[0] !== 'sl') return rows // the header row starts with `sl`
-        if (protocol === 'udp' && ++rowCount > UDP_ROWS_MAX) return undefined
-      }
+      yield* lines.map(line => line.trim().split(/\s+/)).filter(([first]) => first !== 'sl') // the header
     }
-    return rows
   } finally {
     closeSync(file)
   }

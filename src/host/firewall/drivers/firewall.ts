@@ -9,7 +9,6 @@ import {
   METADATA_ADDRESSES,
   parseHostPort,
   JobQueue,
-  readListeningSockets,
   messageOf,
   poll,
   tryProcAccess,
@@ -20,7 +19,7 @@ import {
 import { isBalancer, TRAEFIK_TAG } from '../../../cluster/tags/tags.ts'
 import type { SerfMember } from '../../../gossip/serf/index.ts'
 import type { HostPort, ServiceSpec } from '../../supervisor/index.ts'
-import { type AnnouncedPorts, parseAnnouncedPorts } from '../access.ts'
+import { type AnnouncedPorts, listExpectedPorts, parseAnnouncedPorts } from '../access.ts'
 import { buildIsolationCommands } from '../isolation.ts'
 import { type KnownMember, listAllowedMembers, toKnownMember } from '../members.ts'
 import {
@@ -142,12 +141,6 @@ export class Firewall {
   readonly #reserved = new RecentPorts(RESERVED_MS)
   /** The UDP ports recently used by programs other than deployed applications. */
   readonly #otherUdpPorts = new RecentPorts(UDP_PORT_GRACE_MS)
-  /**
-   * The UDP sockets found by the last check. The firewall rules only recognize an application's port
-   * when the application responds, so the agent has to list the sockets to find the ports of programs
-   * that only receive.
-   */
-  #udpSockets: OwnedPort[] = []
   #monitor: ChildProcess | undefined
   /**
    * The nftables commands that were last loaded, or undefined if the kernel's rules may differ from
@@ -276,8 +269,8 @@ export class Firewall {
   }
 
   async #observe(): Promise<void> {
+    this.#tenants.forgetSockets()
     if (!this.#hasTable) return
-    this.#udpSockets = listReachableSockets('udp')
     const list = (...args: string[]) => runProgram('nft', ...args).catch(() => '')
     const rules = await list(...LIST_RULES)
     if (!hasDigestMark(rules, this.#loaded ?? '')) this.#loaded = undefined
@@ -352,7 +345,9 @@ export class Firewall {
     const isolation = buildIsolationCommands(this.#table, {
       tenants: this.#tenants.list(facts),
       local: this.#tenants.listPorts(facts).local,
-      others: this.#members.map(({ ip, ports: announced = {} }) => parseAnnouncedPorts(ip, announced)),
+      others: this.#members.map(({ ip, ports: announced }) =>
+        parseAnnouncedPorts(ip, { ...listExpectedPorts(ip, facts.applications), ...announced }),
+      ),
     })
     return ports + isolation
   }
@@ -377,8 +372,10 @@ export class Firewall {
     const rules = this.#computeRules(this.#guardedServices())
     if (rules.closed.length + rules.uids.length === 0 && !rules.hasContainers) return undefined
     const nowMs = this.#deps.clock.nowMs()
-    const others = this.#udpSockets.filter(({ uid }) => !rules.uids.includes(uid))
-    const sockets = [...this.#udpSockets, ...this.#otherUdpPorts.renew(others, nowMs)]
+    // The rules only recognize an application's port when it responds, and a UDP server may never do that.
+    const udp = this.#listReachableSockets().filter(({ protocol }) => protocol === 'udp')
+    const others = udp.filter(({ uid }) => !rules.uids.includes(uid))
+    const sockets = [...udp, ...this.#otherUdpPorts.renew(others, nowMs)]
     const closed = [...rules.closed, ...listSocketsToBlock(sockets, rules)]
     const reserved = alwaysUsesSynCookies() ? [] : this.#reserved.renew(rules.reserved, nowMs)
     const ready = new Set(this.sources.readyPorts())
@@ -410,13 +407,15 @@ export class Firewall {
   /** Lists the ports that the firewall would block if its rules were loaded now. */
   #listPortsToBlock(specs: readonly ServiceSpec[]): string[] {
     const rules = this.#computeRules(specs)
-    const names = [
-      ...rules.closed,
-      ...listSocketsToBlock([...listReachableSockets('tcp'), ...listReachableSockets('udp')], rules),
-    ]
+    const names = [...rules.closed, ...listSocketsToBlock(this.#listReachableSockets(), rules)]
       .sort((a, b) => a.port - b.port)
       .map(portText)
     return [...new Set(names)].slice(0, NAMED_PORTS_MAX)
+  }
+
+  /** Returns the listening sockets that other hosts can reach. */
+  #listReachableSockets(): OwnedPort[] {
+    return this.#tenants.sockets.filter(({ ip }) => !isLoopback(ip))
   }
 
   async #loadRules(text: string): Promise<void> {
@@ -451,13 +450,6 @@ export class Firewall {
 
 function listInterfaces(): string[] {
   return readFileSync('/proc/net/dev', 'utf8').match(/[^\s:]+(?=:)/g) ?? []
-}
-
-/** Returns the listening sockets that other hosts can reach. */
-function listReachableSockets(protocol: OwnedPort['protocol']): OwnedPort[] {
-  return readListeningSockets('/proc/net', protocol)
-    .filter(({ ip }) => !isLoopback(ip))
-    .map(({ port, uid }) => ({ port, protocol, uid }))
 }
 
 /**

@@ -1,13 +1,21 @@
 import { networkInterfaces } from 'node:os'
 import { isIP } from 'node:net'
 import { type DockerClient, ListedNetwork } from '../../../base/docker/index.ts'
-import { isLoopback, readListeningSockets, runProgram } from '../../../base/tools/index.ts'
+import {
+  type Address,
+  isLoopback,
+  type ListeningSocket,
+  readListeningSockets,
+  readUdpSockets,
+  runProgram,
+} from '../../../base/tools/index.ts'
 import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
 import type { HostPort, ServiceSpec } from '../../supervisor/index.ts'
 import {
   type AnnouncedPorts,
   type FoundSocket,
   listFoundPorts,
+  listLocalUdpPorts,
   listServicePorts,
   type PortAccess,
   toAnnouncedPorts,
@@ -22,6 +30,8 @@ export interface ApplicationUsers {
   readonly builder: string
   /** False while the application runs a release from before Muster isolated applications. */
   readonly isIsolated: boolean
+  /** The addresses of its services, according to its releases. */
+  readonly addresses: readonly Address[]
 }
 
 export interface TenantFacts {
@@ -45,10 +55,25 @@ export class Tenants {
   networks: Readonly<Record<string, string>> = {}
   readonly #blocked = new Map<string, { readonly version: string; readonly addresses: string[] }>()
   #sockets: FoundSocket[] | undefined
+  #udpSockets: ListeningSocket[] = []
+
+  /** The listening sockets. They are only read again after `forgetSockets`. */
+  get sockets(): readonly FoundSocket[] {
+    if (this.#sockets !== undefined) return this.#sockets
+    this.#udpSockets = readUdpSockets(this.#udpSockets)
+    return (this.#sockets = [
+      ...readListeningSockets('/proc/net').map(each => ({ ...each, protocol: 'tcp' }) as const),
+      ...this.#udpSockets.map(each => ({ ...each, protocol: 'udp' }) as const),
+    ])
+  }
 
   /** The addresses to which each application was refused a connection in the last hour. */
   get blocked(): [application: string, addresses: string[]][] {
     return [...this.#blocked].map(([name, { addresses }]) => [name, addresses])
+  }
+
+  forgetSockets(): void {
+    this.#sockets = undefined
   }
 
   /** Asks Docker only about a new bridge. If that fails, the next call asks again. */
@@ -72,7 +97,6 @@ export class Tenants {
     listing: string,
     nowMs: number,
   ): Promise<void> {
-    this.#sockets = undefined
     for (const name of names) {
       const count = parseBlockedCount(listing, table, name)
       const version = `${count} ${Math.floor(nowMs / RELIST_MS)}`
@@ -112,14 +136,8 @@ export class Tenants {
       ...listServicePorts(specs, feedsTraefik),
     ]
     const owners = new Map(this.list(facts).flatMap(({ name, uids }) => uids.map(uid => [uid, name])))
-    const sockets = (this.#sockets ??= (['tcp', 'udp'] as const).flatMap(protocol =>
-      readListeningSockets('/proc/net', protocol).map(socket => ({ ...socket, protocol })),
-    ))
+    const { sockets } = this
     const found = listFoundPorts(sockets, owners, known, clusterIp)
-    // Leave out a port that two users have at different addresses, or one could close it to the other.
-    const hasOneUser = ({ port }: HostPort) =>
-      new Set(sockets.flatMap(each => (each.port === port && each.protocol === 'udp' ? each.uid : [])))
-        .size === 1
     // The record already has the ports of the pools, which change with every restart.
     const isInPool = ({ port, callers }: PortAccess) =>
       callers.length === 1 &&
@@ -127,7 +145,7 @@ export class Tenants {
         spec => spec.port === port && spec.hasAutoPort && spec.pool && spec.application === callers[0],
       )
     return {
-      local: [...known, ...found.filter(each => each.protocol === 'udp' && hasOneUser(each))],
+      local: [...known, ...listLocalUdpPorts(found, sockets, owners)],
       announced: toAnnouncedPorts(
         [...known.filter(each => !isInPool(each)), ...found],
         listOtherAddresses(clusterIp),
