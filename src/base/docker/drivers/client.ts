@@ -119,6 +119,24 @@ export class DockerClient {
    * @throws DockerError, DockerUnreachableError
    */
   async stream(method: string, path: string, options: RequestOptions = {}): Promise<IncomingMessage> {
+    // Docker can be replaced under a running agent, and then accept other API versions. It checks the
+    // version before it does anything else, so a refused request is safe to repeat. A streamed body can
+    // only be sent once, so in that case ask for the version first.
+    if (!(options.body instanceof Readable))
+      try {
+        return await this.#sendWithVersion(method, path, options)
+      } catch (failure) {
+        if (!isVersionRefused(failure)) throw failure
+      }
+    this.#version = undefined
+    return await this.#sendWithVersion(method, path, options)
+  }
+
+  async #sendWithVersion(
+    method: string,
+    path: string,
+    options: RequestOptions,
+  ): Promise<IncomingMessage> {
     this.#version ??= this.#chooseApiVersion()
     const version = await this.#version.catch((failure: unknown) => {
       this.#version = undefined // the next request tries again
@@ -209,6 +227,14 @@ export class DockerClient {
       cause,
     })
   }
+}
+
+function isVersionRefused(failure: unknown): boolean {
+  return (
+    failure instanceof DockerError &&
+    failure.status === 400 &&
+    /client version \S+ is too (old|new)/.test(failure.message)
+  )
 }
 
 function parseErrorMessage(text: string): string {
