@@ -183,18 +183,83 @@ test.each<Response>([
   },
 )
 
-test.each<[Response, Response, number]>([
-  [[200, { partialSuccess: { rejectedLogRecords: '2', errorMessage: 'too old' } }], TAKEN, 2],
-  [[400, { message: 'too old' }], TAKEN, 3],
-  [[400, 'too old'], [422], 3],
+test.each<[Response, number]>([
+  [[200, { partialSuccess: { rejectedLogRecords: '2', errorMessage: 'too old' } }], 2],
+  [[400, { message: 'too old' }], 3],
+  [[500, 'too old'], 3],
 ])(
   "lines that a receiver rejects with %j are counted, and the receiver's reason is reported",
-  async (response, toEmpty, count) => {
-    const { url } = await serve(asked => (linesIn(asked).length > 0 ? response : toEmpty))
+  async (response, count) => {
+    const { url } = await serve(asked => (linesIn(asked).length > 0 ? response : TAKEN))
     const rejected = await sinkOf({ otlp: url }).write(numberedRecords(3), signal)
     expect(rejected).toEqual({ count, reason: expect.stringContaining('"too old"') })
   },
 )
+
+/**
+ * Starts an OTLP receiver that responds with the status that `chooseStatus` returns. Like the
+ * OpenTelemetry Collector, it accepts a request without records even if its pipeline is broken.
+ */
+async function serveOtlp(chooseStatus: (lines: string[], requestNumber: number) => number) {
+  const accepted: string[] = []
+  const { url, requests } = await serve((asked): Response => {
+    if (!asked.body.includes('logRecords')) return TAKEN
+    const status = chooseStatus(linesIn(asked), requests.length)
+    if (status !== 200) return [status, 'no']
+    accepted.push(...linesIn(asked))
+    return TAKEN
+  })
+  return { sink: sinkOf({ otlp: url }), accepted, requests }
+}
+
+test.each([400, 403, 422, 500])(
+  'if an OTLP receiver responds with %i to certain lines, only those lines are rejected (C10)',
+  async status => {
+    const page = numberedRecords(50)
+    const texts = page.map(({ text }) => text)
+    const bad = texts.filter((_, index) => [0, 20, 21, 49].includes(index))
+    const { sink, accepted } = await serveOtlp(lines =>
+      lines.some(line => bad.includes(line)) ? status : 200,
+    )
+
+    expect(await sink.write(page, signal)).toMatchObject({ count: 4 })
+
+    expect(accepted).toEqual(texts.filter(text => !bad.includes(text)))
+  },
+)
+
+test.each([429, 502, 503, 504])(
+  'after a %i, the same lines are sent again, even if the OTLP receiver would accept others',
+  async status => {
+    const { sink, requests } = await serveOtlp(lines => (lines.length > 0 ? status : 200))
+    await expect(sink.write(numberedRecords(3), signal)).rejects.toThrow(`answered ${status}`)
+    expect(requests).toHaveLength(1)
+  },
+)
+
+test.each([400, 401, 500])(
+  'no line is lost while an OTLP receiver responds with %i to all records (C10)',
+  async status => {
+    const { sink, requests } = await serveOtlp(() => status)
+    await expect(sink.write(numberedRecords(2_000), signal)).rejects.toThrow(`answered ${status}`)
+    expect(requests).toHaveLength(2)
+  },
+)
+
+test.each<[string, (requestNumber: number) => boolean]>([
+  ['the first request', number => number === 1],
+  ['every other request', number => number % 2 === 1],
+  ['the first request, and again from the third to the 20th', number => number !== 2 && number <= 20],
+])('no line is lost if an OTLP receiver responds with 500 to %s', async (_, fails) => {
+  const page = numberedRecords(8)
+  const { sink, accepted } = await serveOtlp((_, number) => (fails(number) ? 500 : 200))
+
+  let result: unknown = 'failed'
+  while (result === 'failed') result = await sink.write(page, signal).catch(() => 'failed')
+
+  expect(result).toBeUndefined()
+  expect(accepted).toEqual(page.map(({ text }) => text))
+})
 
 test.each([
   { 'retry-after': '30' },

@@ -54,10 +54,10 @@ type Settings = Partial<
 /**
  * Sends records in one request.
  * @returns how many records the target rejected permanently and why, or undefined if it accepted all of
- *   them
+ *   them. For two or more records, `split` means that they have to be sent in smaller batches
  * @throws in the same cases as `LogSink.write`
  */
-type SendBatch = (records: readonly LogRecord[]) => Promise<RejectedLines | undefined>
+export type SendBatch = (records: readonly LogRecord[]) => Promise<RejectedLines | undefined | 'split'>
 
 const compress = promisify(gzip)
 
@@ -129,21 +129,20 @@ export class HttpTarget {
   }
 
   /**
-   * Writes a batch. If the target responds with 413 (too large), splits the batch and writes each half
-   * separately.
+   * Writes a batch. If the target responds with 413 (too large), or if `send` asks for it, splits the
+   * batch and writes each half separately.
    */
   async #writeBatch(records: readonly LogRecord[], send: SendBatch): Promise<void> {
-    try {
-      this.#markConfirmed(records, await send(records))
-    } catch (failure) {
+    const result = await send(records).catch((failure: unknown) => {
       if (!hasStatus(failure, 413)) throw failure
-      if (records.length > 1) {
-        const half = Math.ceil(records.length / 2)
-        await this.#writeBatch(records.slice(0, half), send)
-        await this.#writeBatch(records.slice(half), send)
-      } else if (records.some(({ text }) => text.length <= SHORT_TEXT_LENGTH)) throw failure
-      else this.#markConfirmed(records, { count: 1, reason: failure.message })
-    }
+      if (records.length > 1) return 'split' as const
+      if (records.some(({ text }) => text.length <= SHORT_TEXT_LENGTH)) throw failure
+      return { count: 1, reason: failure.message }
+    })
+    if (result !== 'split') return this.#markConfirmed(records, result)
+    const half = Math.ceil(records.length / 2)
+    await this.#writeBatch(records.slice(0, half), send)
+    await this.#writeBatch(records.slice(half), send)
   }
 
   #markConfirmed(records: readonly LogRecord[], rejected: RejectedLines | undefined): void {

@@ -3,14 +3,22 @@
  * delivered twice.
  */
 import * as z from 'zod'
+import { StatusError } from '../../../../base/outbound/index.ts'
 import { type Deps, quoteLine } from '../../../../base/tools/index.ts'
 import { toOtlp } from '../../otlp.ts'
 import type { LogRecord } from '../../record.ts'
 import type { ShipSettings } from '../../schema.ts'
 import type { LogSink, RejectedLines } from '../../sink.ts'
-import { HttpTarget, hasStatus } from './http-target.ts'
+import { HttpTarget, type SendBatch } from './http-target.ts'
 
 const PATH = '/v1/logs'
+/** The statuses after which the same request may succeed (OTLP specification, "Retryable Response Codes"). */
+const RETRYABLE_STATUSES = [429, 502, 503, 504]
+/**
+ * How many more times a single record is sent before it counts as rejected. Two requests in a row get
+ * past a load balancer that alternates between a working and a broken receiver.
+ */
+const CONFIRMATIONS = 2
 
 const count = z.union([z.int().min(0), z.string().regex(/^\d+$/).transform(Number)]).nullish()
 /**
@@ -56,30 +64,67 @@ export function otlpSink(
   }
 
   /**
-   * Sends records. Only the status 400 rejects them permanently. Any other error status means that a
-   * setting or the receiver is at fault, so the records are kept for a retry.
+   * Returns the function that sends the batches of one page.
+   *
+   * A status that isn't retryable can mean that one record is bad, but also that the token is wrong or
+   * that the receiver's storage is down. A record is therefore only given up if it fails by itself while
+   * the receiver accepts a test record. An empty request wouldn't do as a test, because the Collector
+   * confirms it without running its pipeline.
    */
-  async function send(
-    records: readonly LogRecord[],
-    signal: AbortSignal,
-  ): Promise<RejectedLines | undefined> {
-    try {
-      return await post(records, signal)
-    } catch (failure) {
-      if (!hasStatus(failure, 400)) throw failure
-      // A 400 can also mean that the port expects TLS or protobuf, in which case the records aren't at
-      // fault. To find out, send an empty request. If that fails too, the error is thrown and the
-      // records are kept.
-      await post([], signal).catch((second: unknown) => {
-        if (!hasStatus(second, 422)) throw second // Loki rejects an empty request with 422 even when it works
+  function createSender(testRecord: LogRecord, signal: AbortSignal): SendBatch {
+    let hasTested = false
+    const tryPost = (records: readonly LogRecord[]) =>
+      post(records, signal).catch((failure: unknown) => {
+        if (isPermanent(failure)) return failure
+        throw failure
       })
-      return { count: records.length, reason: failure.message }
+    return async records => {
+      let result = await tryPost(records)
+      if (!(result instanceof StatusError)) return result
+      // Only a 400 says that the data is at fault. Any other failure may be an outage that has just begun.
+      const needsConfirmation = records.length === 1 && result.status !== 400
+      if (!hasTested || needsConfirmation) {
+        const rejected = await post([testRecord], signal)
+        if (rejected !== undefined) throw result
+        hasTested = true
+      }
+      if (records.length > 1) return 'split'
+      for (let left = needsConfirmation ? CONFIRMATIONS : 0; left > 0; left--) {
+        result = await tryPost(records)
+        if (!(result instanceof StatusError)) return result
+      }
+      return { count: 1, reason: result.message }
     }
   }
 
   return {
     name: settings.url,
-    write: (records, signal) => target.writePage(records, batch => send(batch, signal)),
+    write(records, signal) {
+      const testRecord = createTestRecord(records[0]?.host ?? '', clock.wallMs())
+      return target.writePage(records, createSender(testRecord, signal))
+    },
+  }
+}
+
+/** Returns true if a request must not be repeated as it is. `HttpTarget` itself handles a 413. */
+function isPermanent(failure: unknown): failure is StatusError {
+  return failure instanceof StatusError && ![413, ...RETRYABLE_STATUSES].includes(failure.status)
+}
+
+/**
+ * The record has its own `instance`, because in the stream of the agent's log, its current time would
+ * make Loki reject older lines that are still waiting.
+ */
+function createTestRecord(host: string, atMs: number): LogRecord {
+  return {
+    id: `${host}/otlp-test/${atMs}/0`,
+    host,
+    dataset: 'agent',
+    service: 'muster',
+    instance: 'otlp-test',
+    offset: 0,
+    atMs,
+    text: 'the receiver refused some log records; this record tests whether it accepts others',
   }
 }
 
