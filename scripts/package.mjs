@@ -123,6 +123,11 @@ write(
   readFileSync('examples/service-managers/muster.service'),
 )
 cpSync('packaging/systemd', join(root, 'usr/lib/systemd/system'), { recursive: true })
+write(
+  join(root, 'etc/needrestart/restart.d/muster.service'),
+  readFileSync('packaging/needrestart.sh'),
+  0o755,
+)
 
 for (const name of ['preinst', 'postinst', 'prerm', 'postrm'])
   write(join(root, 'DEBIAN', name), readFileSync(join('packaging', name)), 0o755)

@@ -43,7 +43,7 @@ export const SUITES = {
       ...slowFiles('registries', ['consul', 'etcd', 'zookeeper', 'stores', 'traefik']),
       needsConda: true,
     },
-    { ...slowFiles('orchestrators', ['kubernetes', 'nomad']), needsConda: true },
+    { ...slowFiles('orchestrators', ['compose-env', 'kubernetes', 'nomad']), needsConda: true },
     {
       ...slowFiles('log-servers', ['elasticsearch', 'opensearch', 'otlp']),
       needsConda: true,

@@ -13,7 +13,7 @@ jobs:
         with: { node-version: 26 }
       - run: npm install -g "$TARBALL"
         env:
-          TARBALL: ${{ vars.MUSTER_TARBALL }} # the address of muster-0.4.0.tgz, which `npm run package` makes
+          TARBALL: ${{ vars.MUSTER_TARBALL }} # the address of muster-0.5.0.tgz, which `npm run package` makes
       - name: Let ssh in
         run: |
           install -d -m 700 ~/.ssh

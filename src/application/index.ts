@@ -30,6 +30,7 @@ export {
   findHost,
   type HostSpec,
   toHostLabel,
+  toSshDestination,
   findPoolName,
   readApplication,
   mapSecretsToPaths,
@@ -72,7 +73,7 @@ export {
   chooseReleasePartForSecrets,
   choosePartForMountedFiles,
 } from './release/release.ts'
-export { type UnsetVariable, withSecrets } from './release/secrets.ts'
+export { DEFERRED_NAME, type UnsetVariable, withSecrets } from './release/secrets.ts'
 export { listUnservedDirectories, HASHED_ASSET_PATTERN } from './release/servers.ts'
 export { chooseReleasePartForProcesses, listSitePaths } from './release/sites.ts'
 export { findCurrentVolumes, withCurrentVolumes } from './release/current-volumes.ts'

@@ -2,12 +2,12 @@
  * The list of all commands. The options and the code of a command are in `commands/NAME.ts`, which
  * is loaded only when that command is named.
  */
-import { existsSync } from 'node:fs'
 import { Command, type Option, type OptionValues } from 'commander'
 import { VERSION } from '../base/tools/index.ts'
 import { assertCommandExists, findCommandName } from './options/arguments.ts'
 import { type CommandSpec, fileOption, option } from './options/command-spec.ts'
-import { exitOnOutputError, parseFormat } from './output/output.ts'
+import { findProjectFile } from './options/project-file.ts'
+import { exitOnOutputError, FORMATS, parseFormat } from './output/output.ts'
 
 interface ListedCommand {
   /** Name and arguments, for example `scale [service] [number]`. */
@@ -322,16 +322,21 @@ function createEmptyProgram(): Command {
         exitOnOutputError()
         process.stdout.write(text)
       },
-      outputError: (text, write) => write(text.replace(/^error: /, 'muster: ')),
+      outputError: (text, write) =>
+        write(
+          text
+            .replace(/^error: /, 'muster: ')
+            .replace(/(?<=unknown option '--json')[^]*/, '; use -o json\n'),
+        ),
     })
     .configureHelp({ optionDescription: ({ description }) => description }) // hides `(preset: …)`
     .version(VERSION, '-v, --version', 'print the version')
     .helpOption('-h, --help', 'print this help')
 }
 
-const OUTPUT_OPTION = option('-o, --output <FORMAT>', 'text or json (default: text)').argParser(
-  parseFormat,
-)
+const OUTPUT_OPTION = option('-o, --output <FORMAT>', 'text or json (default: text)')
+  .choices(FORMATS)
+  .argParser(parseFormat)
 
 const SOCKET_OPTION = option(
   '--socket <PATH>',
@@ -397,7 +402,8 @@ async function shouldRunRemotely(options: OptionValues): Promise<boolean> {
   if (process.env['MUSTER_FILE'] !== undefined) return true
   if (isAgentSpecified(options)) return false
   return (
-    existsSync('muster.yaml') && (await import('./options/application-files.ts')).hasApplicationFile()
+    findProjectFile() !== undefined &&
+    (await import('./options/application-files.ts')).hasApplicationFile()
   )
 }
 

@@ -52,13 +52,13 @@ function describeIssue(issue: Issue, path: Path, source: SettingsSource): Omit<C
   for (const key of path) value = (value as Record<PropertyKey, unknown> | undefined)?.[key]
   const parent = path.slice(0, -1)
   const messageWith = (text: string) => ({
-    message: `${formatPath(path)}: ${text}`,
+    message: `${formatPath(path, source)}: ${text}`,
     ...source.place(path),
   })
   if (isConflict(issue)) return messageWith(issue.message)
   if (value === undefined)
     return {
-      message: `${formatPath(parent)}: "${String(path.at(-1))}" is missing`,
+      message: `${formatPath(parent, source)}: "${String(path.at(-1))}" is missing`,
       ...source.place(parent),
     }
   if (value === null && issue.code === 'invalid_type')
@@ -94,7 +94,7 @@ function describeUnknownKey(key: string, path: Path, source: SourceWithSchema): 
   const objects = findSchemasAt(source.schema, path).filter(schema => schema instanceof z.ZodObject)
   const known = objects.flatMap(({ shape }) => Object.keys(shape))
   const place = source.place(path, key)
-  const inside = path.length === 0 ? '' : ` in ${path.join('.')}`
+  const inside = path.length === 0 ? '' : ` in ${formatPath(path, source)}`
   const { hint, detail } = adviseOnKey(SYNONYMS.get(key) ?? key, known)
   const details = [...(place?.details ?? []), detail]
   const message = `unknown key "${key}"${inside}${hint}`
@@ -114,13 +114,13 @@ function describeInvalidName(
   const parent = path.slice(0, -1)
   return {
     path: path.join('.'),
-    message: `${formatPath(parent)}: ${text}`,
+    message: `${formatPath(parent, source)}: ${text}`,
     ...source.place(parent, key),
   }
 }
 
-function formatPath(path: Path): string {
-  return path.length === 0 ? 'the file' : path.join('.')
+function formatPath(path: Path, { toWrittenPath }: SettingsSource): string {
+  return path.length === 0 ? 'the file' : (toWrittenPath?.(path) ?? path).join('.')
 }
 
 function toTruncatedJson(value: unknown): string {

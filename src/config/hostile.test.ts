@@ -16,7 +16,7 @@ test.for([
   ['a map that contains itself', 'node: &a { tags: { x: *a } }', '"*a" contains itself'],
   ['a thousand aliases', `a: &a 1\nb: [${'*a,'.repeat(1000)}]`, 'more than 100 aliases'],
 ] as const)('the agent refuses %s', ([, text, words]) => {
-  const { problems } = parseYamlSource('muster.yaml', text)
+  const { problems } = parseYamlSource('muster.yaml', text, [])
   expect(problems[0]?.message).toContain(words)
 })
 

@@ -14,6 +14,7 @@ export {
   type AgentConfig,
   type ConfigInput,
   loadConfig,
+  listEnvFiles,
   locateDirectories,
   reloadWithReleaseSets,
 } from './load.ts'
@@ -31,5 +32,6 @@ export { systemHostAccess } from './drivers/host-access.ts'
 export { findTrustProblem } from './root-paths.ts'
 export { loadEachApplication, loadStartupConfig } from './startup.ts'
 export { mergeSources, parseYamlSource } from './source.ts'
-export { EMPTY_SOURCE, type Path, type SettingsSource } from './text-file.ts'
+export { EMPTY_SOURCE, findNestingProblem, type Path, type SettingsSource } from './text-file.ts'
 export { substituteVariables, type Variables } from './variables.ts'
+export { readLastGoodFiles } from './last-good.ts'

@@ -1,9 +1,10 @@
-import { join } from 'node:path'
+import { join, resolve } from 'node:path'
 import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
 import { type AgentConfig, type ConfigInput, loadConfig, locateDirectories } from './load.ts'
 
 const FILE = 'last-good-files.json'
+const FILE_BYTES_MAX = 16 * 2 ** 20
 
 /**
  * Saves a copy of the active configuration's files, so that `loadLastGoodConfig` can fall back to them. Never
@@ -11,7 +12,9 @@ const FILE = 'last-good-files.json'
  */
 export async function saveLastGoodConfig({ state_dir, texts }: AgentConfig, log: Log): Promise<void> {
   try {
-    await writeFileAtomic(join(state_dir, FILE), JSON.stringify(texts))
+    // Several projects can share a state directory, and each has a file called `muster.yaml`.
+    const copies = Object.entries(texts).map(([path, text]) => [resolve(path), text])
+    await writeFileAtomic(join(state_dir, FILE), JSON.stringify(Object.fromEntries(copies)))
   } catch (failure) {
     log.warn({ reason: messageOf(failure) }, 'cannot save a copy of the configuration files')
   }
@@ -31,7 +34,7 @@ export function loadLastGoodConfig(
 ): AgentConfig | undefined {
   try {
     const { state_dir = '' } = locateDirectories(input, host) ?? {}
-    const copies = JSON.parse(host.readText(join(state_dir, FILE))) as Record<string, string>
+    const copies = readLastGoodFiles(state_dir, host)
     // If an `env_file` can't be read, use its saved copy. Otherwise an application could prevent the
     // agent from starting by making that file unreadable.
     const readEnvFile: HostAccess['readEnvFile'] = (path, user) => {
@@ -42,10 +45,24 @@ export function loadLastGoodConfig(
         return copies[path]
       }
     }
+    const copyOf = (path: string) => copies[resolve(host.workingDirectory(), path)]
     // A file without a copy was added later, so treat it as empty.
-    const textOf = (path: string) => copies[path] ?? '{}'
-    return load({ ...input, textOf }, { ...host, readEnvFile })
+    const config = load({ ...input, textOf: path => copyOf(path) ?? '{}' }, { ...host, readEnvFile })
+    const isOfOtherFiles =
+      config.files.length > 0 && config.files.every(path => copyOf(path) === undefined)
+    return isOfOtherFiles ? undefined : config
   } catch {
     return undefined
   }
+}
+
+/**
+ * Returns the copies of the configuration files and env files, by path.
+ * @throws if there are none
+ */
+export function readLastGoodFiles(
+  stateDir: string,
+  host: HostAccess = systemHostAccess,
+): Record<string, string> {
+  return JSON.parse(host.readText(join(stateDir, FILE), FILE_BYTES_MAX))
 }

@@ -11,6 +11,7 @@ import {
 } from './command.ts'
 import { type CompleteSettings, completeSettings } from './complete.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
+import { service } from '../host/supervisor/schema.ts'
 import { type ReleaseSets, readReleaseSets, type Tenancy } from './release-sets.ts'
 import { assertNoProblems, type ConfigProblem, type ProblemReporter } from './problems.ts'
 import { checkPathsUsedByRoot } from './root-paths.ts'
@@ -185,6 +186,19 @@ export function locateDirectories(input: ConfigInput, host: HostAccess = systemH
   const { state_dir, run_dir, docker } = FileSchema.shape
   return z.object({ state_dir, run_dir, docker: docker.optional().catch(undefined) }).safeParse(value)
     .data
+}
+
+/** Lists the `env_file` paths in the operator's files, even if the rest of the configuration is invalid. */
+export function listEnvFiles(input: ConfigInput, host: HostAccess = systemHostAccess) {
+  const { value } = mergeSources(readOperatorSources(input, host).operatorSources)
+  const { env_file, user, image } = service.in.shape
+  const services = z.record(z.string(), z.object({ env_file, user, image }).catch({}))
+  return Object.values(z.object({ services }).safeParse(value).data?.services ?? {}).flatMap(each =>
+    (each.env_file ?? []).map(path => ({
+      path,
+      user: each.image === undefined ? each.user : undefined,
+    })),
+  )
 }
 
 /** Reads the defaults, files, environment variables and flags, in the order in which they override. */
@@ -376,14 +390,20 @@ function readFileSource(
     const text = read()
     if (path.endsWith('.json')) return withAbsolutePaths(parseSerfSource(path, text), workingDirectory)
     const directory = resolvePath(workingDirectory, path).replace(/\/[^/]*$/, '') || '/'
-    const source = parseYamlSource(path, text)
+    const source = parseYamlSource(path, text, [FileSchema])
     if (isRecord(source.value) && 'hosts' in source.value)
       throw new Error(
         'it has the key "hosts", so it is meant for muster deploy rather than for an agent',
       )
     return withAbsolutePaths(source, directory)
   } catch (error) {
-    problems.push({ path: '', where: path, message: `cannot be read: ${messageOf(error)}` })
+    const message = messageOf(error)
+    const isNamed = message.startsWith(`${path} `)
+    problems.push(
+      isNamed
+        ? { path: '', message }
+        : { path: '', where: path, message: `cannot be read: ${message}` },
+    )
     return EMPTY_SOURCE
   }
 }

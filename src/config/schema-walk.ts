@@ -24,7 +24,8 @@ function unwrapSchema(schema: unknown): z.ZodType[] {
   return isWrapper ? unwrapSchema((schema as z.ZodOptional).unwrap()) : [schema as z.ZodType]
 }
 
-function findChildSchemas(schema: z.ZodType, key: string): z.ZodType[] {
+/** Returns the schemas of one key or item of an object, a map or a list. */
+export function findChildSchemas(schema: z.ZodType, key: string): z.ZodType[] {
   if (schema instanceof z.ZodObject)
     return Object.hasOwn(schema.shape, key) ? unwrapSchema(schema.shape[key]) : []
   if (schema instanceof z.ZodRecord) return unwrapSchema(schema.valueType)

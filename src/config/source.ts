@@ -1,11 +1,20 @@
 import { isDeepStrictEqual } from 'node:util'
+import type * as z from 'zod'
 import { HIDDEN_PROBLEM, type ConfigProblem, PROBLEMS_SHOWN } from './problems.ts'
 import { isRecord, setAtPath, SERF_KEYS_WITHOUT_EFFECT, type Setting, SETTINGS } from './settings.ts'
-import { parseYamlOrJson, type Path, type SettingsSource } from './text-file.ts'
+import { respellSettings } from './spellings.ts'
+import { EMPTY_SOURCE, parseYamlOrJson, type Path, type SettingsSource } from './text-file.ts'
 import { adviseOnKey } from './unknown-key.ts'
 
-/** Parses the text of a `muster.yaml`. Never throws, because errors are returned in `problems`. */
-export function parseYamlSource(name: string, text: string): SettingsSource {
+/**
+ * Parses the text of a `muster.yaml`, and respells its settings as `schemas` expect them. Never throws,
+ * because errors are returned in `problems`.
+ */
+export function parseYamlSource(
+  name: string,
+  text: string,
+  schemas: readonly z.ZodType[],
+): SettingsSource {
   const file = parseYamlOrJson(name, text)
   const problems = [...file.problems]
   if (text.trim() === '')
@@ -15,12 +24,20 @@ export function parseYamlSource(name: string, text: string): SettingsSource {
       where: name,
       message: "is empty. If you don't need any settings, write {}",
     })
-  return { ...file, problems, value: file.value ?? {} } // a file that contains only comments parses as null
+  return { ...file, problems, value: respellSettings(file.value ?? {}, schemas) } // a file that contains only comments parses as null
 }
 
 /** Parses a Serf configuration file. As in Serf, keys are case-insensitive. */
 export function parseSerfSource(name: string, text: string): SettingsSource {
-  const file = parseYamlOrJson(name, extractFirstJsonValue(text))
+  const json = extractFirstJsonValue(text)
+  const file = parseYamlOrJson(name, json)
+  const comment = json
+    .split('\n')
+    .findIndex(line => /(^|[\s,{])\/[/*]/.test(line.replace(/"(\\.|[^"\\])*("|$)/g, '""')))
+  if (comment >= 0) {
+    const message = 'JSON has no comments. Delete this one, or write the configuration in YAML'
+    return { ...EMPTY_SOURCE, problems: [{ path: '', where: `${name}:${comment + 1}`, message }] }
+  }
   const problems = [...file.problems]
   const warnings: string[] = []
   const settings: Record<string, unknown> = {}

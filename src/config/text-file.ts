@@ -1,8 +1,13 @@
 import {
   type Document,
+  isAlias,
+  isCollection,
+  isPair,
   isMap,
   isNode,
   isScalar,
+  isSeq,
+  type Pair,
   Lexer,
   LineCounter,
   type Node,
@@ -12,7 +17,7 @@ import {
   visit,
   type YAMLError,
 } from 'yaml'
-import { mayContainSecret, messageOf } from '../base/tools/index.ts'
+import { assertSize, mayContainSecret, messageOf, TEXT_BYTES_MAX } from '../base/tools/index.ts'
 import { type ConfigProblem, HIDDEN_PROBLEM, PROBLEMS_SHOWN } from './problems.ts'
 
 /** The keys that lead to a setting, such as `['services', 'web', 'port']`. */
@@ -33,15 +38,12 @@ export interface SettingsSource {
    *   instead.
    */
   place(this: void, path: Path, wrongKey?: string): SourceLocation | undefined
+  /** Returns the path at which the user wrote a setting, if `value` was derived from another file. */
+  readonly toWrittenPath?: (path: Path) => Path
   readonly problems: readonly ConfigProblem[]
   readonly warnings: readonly string[]
 }
 
-/**
- * The maximum size of a configuration file in characters, which is more than any handwritten file
- * needs.
- */
-const FILE_CHARS_MAX = 1 << 20
 /**
  * The maximum nesting depth. The settings only need six levels, and thousands of levels would overflow
  * the stack.
@@ -49,12 +51,23 @@ const FILE_CHARS_MAX = 1 << 20
 const DEPTH_MAX = 64
 const ALIASES_MAX = 100
 
+type YamlProblem = Pick<YAMLError, 'message' | 'pos'>
+
+const NEEDS_QUOTES = 'YAML does not read this value as text. Put it in single quotes'
+/** Replaces the parser's messages that would quote a value, which may be a secret. */
+const PARSER_MESSAGES: Partial<Record<YAMLError['code'], string>> = {
+  BAD_DQ_ESCAPE: 'a backslash in double quotes begins an escape. Use single quotes instead',
+  BAD_SCALAR_START: NEEDS_QUOTES,
+  TAG_RESOLVE_FAILED: NEEDS_QUOTES,
+  BAD_ALIAS: NEEDS_QUOTES,
+}
+
 /** Parses YAML or JSON. Never throws, because errors are returned in `problems`. */
 export function parseYamlOrJson(name: string, text: string): SettingsSource {
-  if (text.length > FILE_CHARS_MAX)
-    return invalidSource(name, `is larger than ${FILE_CHARS_MAX} characters`)
   try {
-    if (isTooDeep(text)) return invalidSource(name, `is nested deeper than ${DEPTH_MAX} levels`)
+    assertSize(text.length, TEXT_BYTES_MAX, 'it')
+    const tooDeep = findNestingProblem(text)
+    if (tooDeep !== undefined) return invalidSource(name, tooDeep)
     return parseDocumentText(name, text)
   } catch (error) {
     return invalidSource(name, messageOf(error))
@@ -63,9 +76,10 @@ export function parseYamlOrJson(name: string, text: string): SettingsSource {
 
 function parseDocumentText(name: string, text: string): SettingsSource {
   const lines = new LineCounter()
-  const document = parseDocument(text, { lineCounter: lines, uniqueKeys: true, prettyErrors: false })
+  const options = { lineCounter: lines, uniqueKeys: true, prettyErrors: false, merge: true }
+  const document = parseDocument(text, options)
   const placeOf: LocateRange = (start, end) => buildExcerpt(name, text, lines, start, end)
-  const errors = [...document.errors, ...findUnsupportedNodes(document)]
+  const errors = [...listParserErrors(document, text), ...findUnsupportedNodes(document)]
   if (errors.length > 0) {
     const problems = errors.map(({ message, pos }, index) =>
       index < PROBLEMS_SHOWN ? { path: '', message, ...placeOf(pos[0], pos[1]) } : HIDDEN_PROBLEM,
@@ -77,51 +91,81 @@ function parseDocumentText(name: string, text: string): SettingsSource {
   return { ...EMPTY_SOURCE, value, place: (path, key) => locateSetting(document, placeOf, path, key) }
 }
 
+/** Returns the parser's errors and its warnings, because after a warning it drops or guesses something. */
+function listParserErrors({ errors, warnings }: Document.Parsed, text: string): YamlProblem[] {
+  return [...errors, ...warnings].flatMap(({ code, message, pos }) => {
+    if (code === 'TAG_RESOLVE_FAILED' && !errors.some(each => each.pos === pos)) return [] // see `findUnsupportedNodes`
+    if (code !== 'MULTIPLE_DOCS') return { message: PARSER_MESSAGES[code] ?? message, pos }
+    const isEmpty = text
+      .slice(pos[0])
+      .split('\n')
+      .every(line => /^(---|\.\.\.)?\s*(#|$)/.test(line))
+    return isEmpty
+      ? []
+      : { message: 'a second YAML document begins here, but a file can only have one', pos }
+  })
+}
+
 /**
  * Keeps the values of environment variables as they were written. Otherwise YAML would read `007123` as
  * 7123 and `1.10` as 1.1, and would round a long number.
  */
 function keepVariablesAsWritten(document: Document.Parsed): void {
+  const seen = new Set<unknown>()
+  const keep = (node: unknown): void => {
+    if (seen.has(node)) return
+    seen.add(node)
+    if (isAlias(node)) keep(node.resolve(document))
+    else if (isCollection(node)) for (const item of node.items) keep(isPair(item) ? item.value : item)
+    else if (
+      isScalar(node) &&
+      ['number', 'boolean'].includes(typeof node.value) &&
+      String(node.value) !== node.source
+    )
+      node.value = node.source
+  }
   visit(document, {
-    Pair: (_, { key, value: variables }) => {
-      const isEnvironment = isScalar(key) && (key.value === 'env' || key.value === 'environment')
-      if (!isEnvironment || !isMap(variables)) return
-      for (const { value } of variables.items)
-        if (
-          isScalar(value) &&
-          ['number', 'boolean'].includes(typeof value.value) &&
-          String(value.value) !== value.source
-        )
-          value.value = value.source
+    Pair: (_, { key, value }) => {
+      if (isScalar(key) && (key.value === 'env' || key.value === 'environment')) keep(value)
     },
   })
 }
 
 /**
- * Returns true if the YAML is nested deeper than `DEPTH_MAX`. This check doesn't use `parseDocument`,
+ * Returns a message if the YAML is nested deeper than `DEPTH_MAX`. This check doesn't use `parseDocument`,
  * which is recursive and could overflow the stack.
  */
-function isTooDeep(text: string): boolean {
+export function findNestingProblem(text: string): string | undefined {
   const parser = new Parser()
   for (const lexeme of new Lexer().lex(text)) {
     for (const _ of parser.next(lexeme)); // `next` is a generator, so it only parses as it is iterated
-    if (parser.stack.length > DEPTH_MAX) return true
+    if (parser.stack.length > DEPTH_MAX) return `is nested deeper than ${DEPTH_MAX} levels`
   }
-  return false
+  return undefined
 }
 
 /**
  * Returns errors for YAML constructs that could exhaust memory: cyclic aliases, too many aliases, and
- * keys that are maps or lists. No setting needs them.
+ * keys that are maps or lists. No setting needs them. Also reports values that begin with `!` or `*`,
+ * and were probably meant as text.
  */
-function findUnsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'message' | 'pos'>[] {
-  const errors: Pick<YAMLError, 'message' | 'pos'>[] = []
+function findUnsupportedNodes(document: Document.Parsed): YamlProblem[] {
+  const errors: YamlProblem[] = []
   let aliases = 0
   const addError = (node: unknown, message: string) => {
     const range = isNode(node) ? node.range : undefined
     errors.push({ message, pos: [range?.[0] ?? 0, range?.[1] ?? 0] })
   }
+  const nameOf = (ancestors: readonly unknown[]) =>
+    ancestors.flatMap(each => (isPair(each) ? String(each.key) : [])).join('.') || 'the file'
   visit(document, {
+    Value: (_, node, ancestors) => {
+      if (node.tag === undefined || /^tag:yaml.org,2002:(str|map|seq)$/.test(node.tag)) return
+      addError(
+        node,
+        `${nameOf(ancestors)}: YAML ignores a first word that begins with "!". Put the whole value in single quotes. If a service already depends on the value without that word, delete the word instead`,
+      )
+    },
     Pair: (_, { key }) => {
       const value = isScalar(key) ? key.value : key
       if (typeof value === 'object' && value !== null) addError(key, 'a key must be a string')
@@ -132,6 +176,11 @@ function findUnsupportedNodes(document: Document.Parsed): Pick<YAMLError, 'messa
         return visit.BREAK
       }
       const target = alias.resolve(document)
+      if (target === undefined)
+        addError(
+          alias,
+          `${nameOf(ancestors)}: a value that begins with "*" refers to an anchor, but there is no such anchor. Put the value in quotes`,
+        )
       const isCycle = target !== undefined && ancestors.includes(target)
       if (isCycle) addError(alias, `"*${alias.source}" contains itself`)
       return undefined
@@ -163,15 +212,26 @@ function locateSetting(document: Document.Parsed, placeOf: LocateRange, path: Pa
       if (isNode(value)) underlined = value
       break
     }
-    const pair = value.items.find(({ key }) => String(isScalar(key) ? key.value : key) === String(step))
+    const pair = findPair(document, value, String(step))
     if (pair === undefined) return undefined
     underlined = pair.key as Node
-    value = isNode(pair.value) ? pair.value : null
+    const next = isAlias(pair.value) ? pair.value.resolve(document) : pair.value
+    value = isNode(next) ? next : null
   }
   // If the invalid value is a scalar, underline the value. If it is a map or a list, underline only its
   // key.
   if (wrongKey === undefined && isScalar(value)) underlined = value
   return underlined?.range == null ? undefined : placeOf(underlined.range[0], underlined.range[1])
+}
+
+/** Finds a key in a map, or in the maps that its `<<` key merges into it. */
+function findPair(document: Document.Parsed, node: unknown, name: string): Pair | undefined {
+  if (isAlias(node)) return findPair(document, node.resolve(document), name)
+  if (isSeq(node)) return node.items.map(item => findPair(document, item, name)).find(Boolean)
+  if (!isMap(node)) return undefined
+  const named = (wanted: string) =>
+    node.items.find(({ key }) => isScalar(key) && (key.source ?? String(key.value)) === wanted)
+  return named(name) ?? findPair(document, named('<<')?.value, name)
 }
 
 /** Errors on lines longer than this are reported without an excerpt. */

@@ -61,7 +61,7 @@ test('the index of decisions lists every decision', () => {
 
 test.each(pages.flatMap(examplesOf))('the YAML at $place is valid', ({ place, format, text }) => {
   if (format === '')
-    assertNoProblems(checkAgainstSchema(FileSchema, parseYamlSource(place, text)).problems)
+    assertNoProblems(checkAgainstSchema(FileSchema, parseYamlSource(place, text, [])).problems)
   else if (format === 'application')
     checkApplication([stringify({ ...APPLICATION, ...(parse(text) as object) })])
   else if (format === 'staging') checkApplication([examplesOf('README.md')[0]?.text ?? '', text])

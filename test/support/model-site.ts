@@ -26,6 +26,7 @@ import { listFormerHosts } from '../../src/deploy/plan/former-hosts.ts'
 import { findSecrets, mayReceiveSecret, type Request } from '../../src/deploy/plan/secrets.ts'
 import { predictJoinedAgent } from '../../src/deploy/plan/setup.ts'
 import { buildSite } from '../../src/deploy/plan/site.ts'
+import type { RereadValue } from '../../src/replicas/migrations/index.ts'
 import type { ReleaseUpload, StepOf, Switch, Transfer } from '../../src/deploy/plan/steps.ts'
 import type { RequestFor } from '../../src/deploy/protocol/operations.ts'
 import {
@@ -66,6 +67,7 @@ export interface ModelCommand
   /** Top-level keys of `muster.yaml`. The default is `shop`, with the service `web`, on all hosts. */
   readonly file?: object
   readonly variables?: Record<string, string>
+  readonly reread?: readonly RereadValue[]
   /** A single digit that identifies the commit and its code. Default: 1. */
   readonly version?: number
   readonly source?: Partial<Source>

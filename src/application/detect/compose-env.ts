@@ -299,7 +299,7 @@ export async function resolveComposeSecret(
 ): Promise<string> {
   const { file = '', environment = '' } = secrets?.[name] ?? {}
   const variable = readEnvFileVariables(project, '.env', draft)[environment]
-  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.readText(file))
+  const value = variable?.value ?? (file.startsWith('/') ? '' : draft.client.files.readExactly(file))
   if (value !== '' && (variable?.isPrivate ?? !draft.client.isTracked(file)))
     return draft.storeSecret(name, value)
   const users = Object.values(services).filter(keys =>

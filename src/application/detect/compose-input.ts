@@ -8,6 +8,7 @@
  */
 import { type Document, isAlias, isMap, isScalar, isSeq, type Pair, parseAllDocuments } from 'yaml'
 import { UsageError } from '../../base/tools/index.ts'
+import { findNestingProblem } from '../../config/index.ts'
 import type { ComposeFile } from './draft.ts'
 import type { Project } from './project.ts'
 
@@ -31,7 +32,10 @@ interface Source {
  * @throws UsageError if the file is invalid, or would make Compose read another file.
  */
 export function copyComposeFile(project: Project, name: string, omittedKey?: string): ComposeFile {
-  const documents = parseAllDocuments(project.readText(name), { schema: 'failsafe' })
+  const text = project.readExactly(name)
+  const tooDeep = findNestingProblem(text)
+  if (tooDeep !== undefined) throw new UsageError(`${name} ${tooDeep}`)
+  const documents = parseAllDocuments(text, { schema: 'failsafe' })
   const lines = documents.map(document => {
     const [error] = document.errors
     if (error) throw new UsageError(`${name} is not valid YAML: ${error.message.split(':\n')[0]}`)

@@ -63,7 +63,7 @@ export async function resolveDatabaseEnvAndData(
     if (name in variables || (isSecret(name, value) && !/GPG/.test(name))) variables[name] = { value }
 
   const key =
-    plan.keyFile && draft.client.files.forDirectory(project.path).readText(plan.keyFile.path).trim()
+    plan.keyFile && draft.client.files.forDirectory(project.path).readExactly(plan.keyFile.path).trim()
   if (plan.keyFile && key) {
     const { path, variable } = plan.keyFile
     variables[variable] = { value: key, isPrivate: true }

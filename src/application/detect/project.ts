@@ -4,7 +4,15 @@
  */
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
-import { messageOf, UsageError } from '../../base/tools/index.ts'
+import {
+  assertSize,
+  decodeForSearch,
+  decodeText,
+  describeReadFailure,
+  TEXT_BYTES_MAX,
+  messageOf,
+  UsageError,
+} from '../../base/tools/index.ts'
 
 /** A version requirement that a file in the repository declares. */
 export interface VersionRequirement {
@@ -98,16 +106,35 @@ export class Project {
       : this.forDirectory('..').findNearestDirectoryWith(...names)
   }
 
-  /** Returns the contents of the given files, joined by newlines. Missing files are skipped. */
+  /**
+   * Returns the contents of the given files, joined by newlines, for searching them. Missing files are
+   * skipped, and invalid bytes are replaced, because a source file may have any encoding.
+   */
   readText(...names: string[]): string {
     const read = (name: string) => {
       const stats = this.#stats(name)
       if (!stats?.isFile() || stats.size > BYTES_MAX.any) return []
-      const bytes = this.#files.read(posix.join(this.path, name))
-      // Also accept UTF-16, which is what `pip freeze` produces in PowerShell.
-      return bytes.toString(bytes[0] === 0xff ? 'utf16le' : 'utf8').replace(/^\uFEFF|\r/g, '')
+      return decodeForSearch(this.#files.read(posix.join(this.path, name)))
     }
     return names.flatMap(read).join('\n')
+  }
+
+  /**
+   * Reads a file from which values are copied, such as an env file. A missing file is empty.
+   * @throws UsageError if the file is too large or isn't text, or if `parse` throws
+   */
+  readExactly(name: string): string
+  readExactly<T>(name: string, parse: (text: string, path: string) => T): T
+  readExactly(name: string, parse = (text: string, _path: string): unknown => text): unknown {
+    const stats = this.#stats(name)
+    const path = posix.join(this.path, name)
+    try {
+      if (!stats?.isFile()) return parse('', path)
+      assertSize(stats.size, TEXT_BYTES_MAX, path)
+      return parse(decodeText(this.#files.read(path), path), path)
+    } catch (failure) {
+      throw new UsageError(describeReadFailure(path, failure))
+    }
   }
 
   /**

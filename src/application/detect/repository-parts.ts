@@ -560,7 +560,7 @@ export function addWorkers(
  *   Omit it for an image.
  */
 export function readProcfile(project: Project, language?: Language): Record<string, string> {
-  const lines = [...project.readText('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
+  const lines = [...project.readExactly('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
   return Object.fromEntries(
     lines.map(([, name, command = '']) => [name, language?.inProcfile?.(command) ?? command]),
   )

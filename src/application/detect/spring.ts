@@ -3,7 +3,6 @@
  * `SERVER_PORT` overrides the corresponding property, `server.port`.
  */
 import { parseAllDocuments } from 'yaml'
-import { parseEnvFile } from '../../base/tools/index.ts'
 import { isRecord } from '../../config/settings.ts'
 import { detectDatabaseKind } from './databases.ts'
 import type { Plan } from './plan.ts'
@@ -81,9 +80,9 @@ function readSpringProperties(project: Project): Record<string, string> {
   const read = (name: string) => {
     const path = `src/main/resources/${name}`
     const [document] = parseAllDocuments(project.readText(`${path}.yml`, `${path}.yaml`))
-    return Object.fromEntries(
-      flat({ ...document?.toJS(), ...parseEnvFile(project.readText(`${path}.properties`)) }, []),
-    )
+    const lines = project.readText(`${path}.properties`).matchAll(/^[ \t]*([^\s=:#!]+)[ \t]*[=:](.*)/gm)
+    const properties = Object.fromEntries(lines.map(([, key, value = '']) => [key, value.trim()]))
+    return Object.fromEntries(flat({ ...document?.toJS(), ...properties }, []))
   }
   const common = read('application')
   return {

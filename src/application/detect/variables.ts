@@ -64,6 +64,9 @@ export function pointsToRemoteServer({ value, isPrivate }: Variable): boolean {
   )
 }
 
+/** A reference to a variable from elsewhere stays in place, because the proposal resolves it later. */
+const ANY_NAME = /./
+
 /**
  * Reads the environment variables in an env file, with its example files (such as `.env.example`)
  * supplying defaults. A value counts as private only if the env file is untracked and no example file
@@ -83,11 +86,16 @@ export function readEnvFileVariables(
   const examples = directory
     .list()
     .filter(isExample)
-    .map(file => parseEnvFile(directory.readText(file)))
+    .map(file =>
+      directory.readExactly(file, (text, path) =>
+        parseEnvFile(text, path, { deferred: ANY_NAME, skipsErrors: true }),
+      ),
+    )
   const isUntracked = !client.isTracked(posix.join(directory.path, name))
-  const all = [...examples, parseEnvFile(directory.readText(name))].flatMap(file =>
-    Object.entries(file),
+  const own = directory.readExactly(name, (text, path) =>
+    parseEnvFile(text, path, { deferred: ANY_NAME }),
   )
+  const all = [...examples, own].flatMap(file => Object.entries(file))
   return Object.fromEntries(
     all.map(([key, value]) => [
       key,

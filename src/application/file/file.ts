@@ -5,7 +5,7 @@
 import validRange from 'semver/ranges/valid.js'
 import * as z from 'zod'
 import { PROTECTION_KEYS, clientLimits } from '../../balancer/haproxy/config/schema.ts'
-import { formatSpellingHint, shell } from '../../base/tools/index.ts'
+import { formatSpellingHint, respellDomain, shell } from '../../base/tools/index.ts'
 import { line, listOf, mapOf, settings, text } from '../../base/tools/schema.ts'
 import {
   assertNoProblems,
@@ -314,7 +314,9 @@ export function readApplication(
   files: readonly { readonly path: string; readonly text: string }[],
   variables: Variables,
 ): ApplicationSpec {
-  const sources = files.map(file => parseYamlSource(file.path, file.text))
+  const sources = files.map(file =>
+    parseYamlSource(file.path, file.text, [ApplicationFileSchema, FileSchema]),
+  )
   const merged = mergeSources(sources)
   assertNoProblems(merged.problems)
   const problems: ConfigProblem[] = []
@@ -374,7 +376,7 @@ export function readApplication(
     const read = {
       name,
       build,
-      domains,
+      domains: domains?.map(respellDomain),
       assets,
       static: given.static,
       php,
@@ -465,7 +467,12 @@ export function findPoolName({ name, domains, settings }: ApplicationService): s
  * if none matches.
  */
 export function findHost(all: readonly string[], name: string): string | undefined {
-  return all.find(known => known === name || toHostLabel(known) === name)
+  return all.find(known => known === toSshDestination(name) || toHostLabel(known) === name)
+}
+
+/** Adds `ssh://` to a destination such as `root@example.org:2222`, because `ssh` needs that for a port. */
+export function toSshDestination(host: string): string {
+  return /^([^@/]*@)?([^:@/]+|\[[^\]]+\]):\d+$/.test(host) ? `ssh://${host}` : host
 }
 
 /** Returns an SSH destination without its `ssh://` scheme and user name. */
@@ -494,10 +501,11 @@ function listWebServerPackages({ php, static: site }: DeclaredService): string[]
 }
 
 function toHostSpecs(hosts: z.output<typeof head>['hosts']): HostSpec[] {
-  if (Array.isArray(hosts)) return [...new Set(hosts)].map(host => ({ destination: host }))
+  if (Array.isArray(hosts))
+    return [...new Set(hosts.map(toSshDestination))].map(host => ({ destination: host }))
   return Object.entries(hosts).map(([host, own]) => {
     return {
-      destination: host,
+      destination: toSshDestination(host),
       name: own?.node?.name,
       bind: own?.cluster?.bind,
       publicIp: own?.public_ip,

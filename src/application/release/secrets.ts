@@ -3,7 +3,13 @@
  * I/O.
  */
 import { isDeepStrictEqual } from 'node:util'
-import { formatSpellingHint, messageOf, parseEnvFile } from '../../base/tools/index.ts'
+import {
+  describeReadFailure,
+  formatSpellingHint,
+  hasCode,
+  parseEnvFile,
+  respellDomain,
+} from '../../base/tools/index.ts'
 import { getApplicationPrefix, toShortName } from '../../cluster/tags/tags.ts'
 import {
   assertNoProblems,
@@ -56,6 +62,9 @@ export interface UnsetVariable {
    */
   readonly setting: readonly string[]
 }
+
+/** The variables that an env file may refer to without defining them, because a deploy sets them. */
+export const DEFERRED_NAME = /^(DATA_DIR|\w+_SERVICE_(HOST|PORT))$/
 
 const PASSWORD_LENGTH_MIN = 12
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
@@ -118,15 +127,26 @@ export function withSecrets(
         ([name, text]) => text && substituteSecrets({ [name]: text }, path, name),
       ),
     )
+  const substituteDomains = (written: unknown, path: Path): unknown => {
+    if (Array.isArray(written))
+      return written.map((each, index) => substituteDomains(each, [...path, index]))
+    const domain = substituteVariables(written, path, variables, report)
+    return typeof domain === 'string' ? respellDomain(domain) : domain
+  }
   const services = application.services.map(service => {
     const at = (key: string) => ['services', service.name, key]
     const { env_file, environment, env, ...others } = service.settings
     const all: Record<string, string> = {}
     for (const path of [env_file ?? []].flat())
       try {
-        Object.assign(all, parseEnvFile(readText(path)))
+        Object.assign(all, parseEnvFile(readText(path), path, { deferred: DEFERRED_NAME }))
       } catch (failure) {
-        report(at('env_file'), `cannot read this file on your machine: ${messageOf(failure)}`)
+        report(
+          at('env_file'),
+          hasCode(failure, 'ENOENT')
+            ? `there is no ${path} on your machine`
+            : describeReadFailure(path, failure),
+        )
       }
     if (env_file !== undefined) refuseInherited(at('env_file'))
     secrets.push(...Object.values(all))
@@ -143,9 +163,7 @@ export function withSecrets(
         )
     if (isContainer(service) && Object.values(all).some(text => text.includes('${DATA_DIR}')))
       report(at('env'), 'a container has no DATA_DIR. Use "volumes" instead')
-    const domains = substituteVariables(service.domains, at('domains'), variables, report) as
-      | string[]
-      | undefined
+    const domains = substituteDomains(service.domains, at('domains')) as string[] | undefined
     checkService(service, (key, message) => report(key === '' ? at(key).slice(0, 2) : at(key), message))
     const files = service.secrets && {
       ...service.secrets,
@@ -158,7 +176,7 @@ export function withSecrets(
   checkPaths(application, report)
   checkVolumeConflicts(services, report)
   const sections = mergePoolSettings(application, report, (key, value, path) => {
-    if (key === 'redirect_from') return substituteVariables(value, path, variables, report)
+    if (key === 'redirect_from') return substituteDomains(value, path)
     if (key !== 'basic_auth' || !isRecord(value)) return value
     const users = Object.keys(value).map(user => substituteSecrets({ [user]: value[user] }, path, user))
     return Object.assign({}, ...users)
@@ -367,16 +385,22 @@ function checkVolumeConflicts(services: readonly ApplicationService[], report: R
  */
 function assertValidRelease(application: ApplicationSpec, release: Release): void {
   const { settings } = splitReleaseOnlySettings(release.settings)
-  const place = (path: Path, wrongKey?: string) => {
+  const toWrittenPath = (path: Path): Path => {
     const own = path.map(key =>
       getApplicationPrefix(String(key)) === application.name ? toShortName(String(key)) : key,
     )
-    const [, , pool, key] = own.map(String)
-    const isOfService =
-      key === 'domains' || application.poolSettings[pool ?? '']?.[key ?? ''] !== undefined
-    return application.place(isOfService ? ['services', ...own.slice(2, 4)] : own, wrongKey)
+    const [section, pools, pool, key = ''] = own.map(String)
+    const service = application.services.find(
+      each =>
+        findPoolName(each) === pool &&
+        (key === 'domains' ? each.domains : application.poolSettings[each.name]?.[key]) !== undefined,
+    )
+    if (section !== 'balancer' || pools !== 'pools' || service === undefined) return own
+    const isOnlyDomain = key === 'domains' && service.domains?.length === 1
+    return ['services', service.name, ...own.slice(3, isOnlyDomain ? 4 : undefined)]
   }
-  const source = { ...EMPTY_SOURCE, value: settings, place }
+  const place = (path: Path, wrongKey?: string) => application.place(toWrittenPath(path), wrongKey)
+  const source = { ...EMPTY_SOURCE, value: settings, place, toWrittenPath }
   // The load balancer's settings are only partly validated here, because they can depend on settings
   // that the host's operator made. Each host validates them fully later.
   assertNoProblems(checkAgainstSchema(FileSchema, source, true).problems)

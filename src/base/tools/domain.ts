@@ -1,4 +1,5 @@
 /** Parses and validates the entries of the `domains` setting. */
+import { domainToASCII } from 'node:url'
 
 /** A domain with this prefix is served over plain HTTP and gets no certificate, as in a Caddyfile. */
 export const PLAIN_HTTP_PREFIX = 'http://'
@@ -50,6 +51,18 @@ export function splitDomain(domain: string): { host: string; path: string; isHtt
 export function normalizeDomain(domain: string): string {
   const { host, path } = splitDomain(domain)
   return (domain.toLowerCase().startsWith(PLAIN_HTTP_PREFIX) ? PLAIN_HTTP_PREFIX : '') + host + path
+}
+
+/**
+ * Converts a domain as a browser shows it, such as `https://bücher.example./`, to the spelling that DNS
+ * and certificates use. A domain that already has that spelling is returned unchanged.
+ */
+export function respellDomain(domain: string): string {
+  const [, scheme = '', host = '', path = ''] = /^(https?:\/\/)?([^/]*)([^]*)$/i.exec(domain) ?? []
+  // `domainToASCII` also ends a name at a character such as `#`, which would change its meaning.
+  const isInternational = /[^ -~]/.test(host) && !/[#?\\%]/.test(host)
+  const ascii = (isInternational && domainToASCII(host)) || host
+  return (/^https/i.test(scheme) ? '' : scheme) + ascii.replace(/(?<=\w)\.$/, '') + path
 }
 
 export function hostOf(domain: string): string {

@@ -52,12 +52,14 @@ export {
   isDomain,
   isDomainWithPath,
   normalizeDomain,
+  respellDomain,
   PLAIN_HTTP_PREFIX,
   PUBLIC_HOST,
   splitDomain,
 } from './domain.ts'
 export { parseDuration, formatGoDuration } from './duration.ts'
-export { parseEnvFile } from './env-file.ts'
+export { formatEnvLine, parseEnvFile } from './env-file.ts'
+export { assertSize, decodeForSearch, decodeText, describeReadFailure, TEXT_BYTES_MAX } from './text.ts'
 export { assert, hasCode, MusterError, messageOf, UsageError } from './errors.ts'
 export { BoundedAsyncQueue } from './async-queue.ts'
 export {
@@ -155,6 +157,7 @@ export { hasProgram, runProgram } from './drivers/program.ts'
 export { type RunningScript, runScript, type ScriptCall, type ScriptResult } from './drivers/script.ts'
 export { StateFile } from './drivers/state-file.ts'
 export { readRegularFile } from './drivers/regular-file.ts'
+export { readTextFile, readTextFileAsync } from './drivers/text-file.ts'
 export {
   allocateFreePort,
   describeSocketOwner,

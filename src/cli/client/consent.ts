@@ -3,8 +3,8 @@
  * has a token, which is the string that the operator would otherwise pass to `--accept` to override it
  * (docs/decisions/0080).
  */
-import { readFileSync, writeFileSync } from 'node:fs'
-import { isMap, parseDocument } from 'yaml'
+import { isMap } from 'yaml'
+import { findBaseFile, readYamlDocument, writeYamlDocument } from '../options/application-files.ts'
 import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
 import { choiceText, type Refusal } from '../../deploy/index.ts'
 import { askForConfirmation } from '../output/confirmation.ts'
@@ -135,8 +135,8 @@ async function offerFileEdit(
   value: unknown,
   { secondFile }: ApplicationSpec,
 ): Promise<boolean> {
-  const file = secondFile ?? APPLICATION_FILE
-  const document = parseDocument(readFileSync(file, 'utf8'))
+  const file = secondFile ?? findBaseFile()
+  const document = readYamlDocument(file)
   const isPlain = (path: string[]) =>
     path.length === 1 || !document.hasIn(path.slice(0, -1)) || isMap(document.getIn(path.slice(0, -1)))
   if (
@@ -146,7 +146,7 @@ async function offerFileEdit(
   )
     return false
   for (const path of paths) document.setIn(path, document.createNode(value, { flow: true }))
-  writeFileSync(file, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
+  writeYamlDocument(file, document)
   printMessage(`Updated ${file}. Remember to commit it.`)
   return true
 }

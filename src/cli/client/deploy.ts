@@ -1,6 +1,5 @@
 /** The options and the output of `muster deploy`, `rollback` and `restore`. */
-import { readFileSync } from 'node:fs'
-import { ifKnown, parseDuration, shell, UsageError } from '../../base/tools/index.ts'
+import { ifKnown, parseDuration, readTextFile, shell, UsageError } from '../../base/tools/index.ts'
 import {
   ConnectionError,
   Deployment,
@@ -47,12 +46,14 @@ import {
   type OutputOptions,
   print,
   printJson,
+  printJsonError,
 } from '../output/output.ts'
 import {
   resolveApplicationFiles,
   loadApplication,
   readInterpolationVariables,
 } from '../options/application-files.ts'
+import { listRereadVariables } from './reread-values.ts'
 import { Terminal } from '../output/terminal.ts'
 import {
   askForConsent,
@@ -145,7 +146,7 @@ async function attemptDeploy(
   const { application, unset } =
     rollbackTo || remove || restore
       ? { application: declared, unset: [] }
-      : withSecrets(declared, readInterpolationVariables(), path => readFileSync(path, 'utf8'))
+      : withSecrets(declared, readInterpolationVariables(), path => readTextFile(path))
   const common = buildCommonIntent(application, options)
   const pace = parseRolloutOptions(options)
   const signal = createInterruptSignal()
@@ -162,7 +163,8 @@ async function attemptDeploy(
       [...resolveApplicationFiles(options), VARIABLES_FILE],
       options.dirty === true,
     )
-    return { ...common, ...code, kind: 'deploy', unset, isClean, isFirst, imports }
+    const reread = listRereadVariables(declared, application.secrets)
+    return { ...common, ...code, kind: 'deploy', unset, reread, isClean, isFirst, imports }
   }
   let result: Awaited<ReturnType<typeof executeIntent>>
   let intent: Intent
@@ -182,6 +184,7 @@ async function attemptDeploy(
       return accept && { accept }
     }
     printFailure(failure, signal.aborted, deployment.begun, terminal)
+    if (resolveOutputFormat(options) === 'json') printJsonError(failure)
     if (isFirst && !signal.aborted && deployment.begun.at(-1)?.kind === 'build')
       printFirstDeployAdvice(terminal)
     return undefined

@@ -2,12 +2,14 @@
  * Generates an application's initial `muster.yaml`. In a terminal, it asks the user for whatever can't
  * be detected from the repository.
  */
-import { appendFileSync, chmodSync, existsSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, writeFileSync } from 'node:fs'
 import { basename, posix, resolve } from 'node:path'
+import { readSavedVariables } from '../options/application-files.ts'
 import {
   APPLICATION_FILE,
   DraftConfig,
   toHostLabel,
+  toSshDestination,
   type Project,
   proposeApplication,
   type Question,
@@ -19,7 +21,9 @@ import {
 import {
   isDomainWithPath,
   joinNames,
-  parseEnvFile,
+  formatEnvLine,
+  respellDomain,
+  writeFileAtomic,
   printableLines,
   run,
   shell,
@@ -156,7 +160,7 @@ async function inspectLocalMachine() {
       : undefined,
     isTracked: (path: string) =>
       tracked.some(file => `${file}/`.startsWith(posix.join('/', path, '/').slice(1))),
-    saved: Object.keys(parseEnvFile(files.readText(VARIABLES_FILE))),
+    saved: Object.keys(readSavedVariables()),
     exported: Object.keys(process.env),
     nodeMajor: String(Number.parseInt(process.versions.node, 10)),
     random: systemRandom,
@@ -277,7 +281,7 @@ async function askForHostsAndDomain(
     ))
   const domain = parseDomainAnswer(answer)
   if (domain === undefined) throw new UsageError(`"${answer}" ${INVALID_DOMAIN_MESSAGE}`)
-  return { hosts, domain }
+  return { hosts: hosts.map(toSshDestination), domain }
 }
 
 /**
@@ -285,11 +289,7 @@ async function askForHostsAndDomain(
  * if the answer isn't a single domain.
  */
 function parseDomainAnswer(answer: string): string | undefined {
-  const domain =
-    answer
-      .trim()
-      .toLowerCase()
-      .replace(/^https:\/\/|\/$|^none$/g, '') || '*'
+  const domain = respellDomain(answer.trim().toLowerCase()).replace(/\/$|^none$/, '') || '*'
   return isDomainWithPath(domain) && splitDomain(domain).path === '' ? domain : undefined
 }
 
@@ -302,30 +302,19 @@ async function writeDraft(
   secrets: readonly [string, string][],
   project: Project,
 ): Promise<void> {
-  const lines = secrets.map(([name, value]) => {
-    const line = ['', "'", '`', '"']
-      .map(quote => `${name}=${quote}${value}${quote}\n`)
-      .find(each => parseEnvFile(each)[name] === value && /^\w+=([\w:/+=.-]*\n$|['"`])/.test(each))
-    if (line === undefined)
-      throw new UsageError(
-        `the value of ${name} cannot be stored in ${VARIABLES_FILE}, so nothing was written`,
-      )
-    return line
-  })
-  const append = (path: string, text: string, mode: number) => {
+  const withLines = (path: string, text: string) => {
     if (project.isLink(path)) throw new UsageError(`${path} is a symbolic link, so nothing was written`)
-    appendFileSync(path, /[^\n]$/.test(project.readText(path)) ? `\n${text}` : text, {
-      mode,
-      flush: true,
-    })
+    return /[^\n]$/.test(project.readText(path)) ? `\n${text}` : text
   }
   const mustIgnore =
     Object.keys(draft.secrets).length > 0 &&
     !(await commandSucceeds(['git', 'check-ignore', '-q', VARIABLES_FILE]))
-  if (mustIgnore) append('.gitignore', `${VARIABLES_FILE}\n`, 0o644)
-  if (lines.length > 0) {
-    append(VARIABLES_FILE, lines.join(''), 0o600)
-    chmodSync(VARIABLES_FILE, 0o600)
+  if (mustIgnore)
+    appendFileSync('.gitignore', withLines('.gitignore', `${VARIABLES_FILE}\n`), { flush: true })
+  if (secrets.length > 0) {
+    const lines = withLines(VARIABLES_FILE, secrets.map(secret => formatEnvLine(...secret)).join(''))
+    // Write the whole file, because it may not be in UTF-8 yet.
+    await writeFileAtomic(VARIABLES_FILE, project.readExactly(VARIABLES_FILE) + lines, 0o600)
     await syncDirectory('.') // The generated secrets exist nowhere else.
   }
   const files = Object.entries({ [APPLICATION_FILE]: draft.text(), ...draft.files }).filter(
@@ -334,7 +323,7 @@ async function writeDraft(
   for (const [path, text] of files) writeFileSync(path, text, { flag: 'wx' })
   const changed = [...files.map(([path]) => path), ...(mustIgnore ? ['.gitignore'] : [])]
   const secretsNote =
-    lines.length > 0
+    secrets.length > 0
       ? ` The secrets are in ${VARIABLES_FILE}, which git ignores, so back up that file separately.`
       : ''
   printMessage(printableLines(`Commit ${joinNames(changed)}.${secretsNote}\n`))

@@ -2,9 +2,10 @@
  * Offers to keep the files that an application wrote outside its volumes, and records the user's
  * decision in `muster.yaml`.
  */
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { posix } from 'node:path'
-import { isMap, parseDocument } from 'yaml'
+import { isMap } from 'yaml'
+import { findBaseFile, readYamlDocument, writeYamlDocument } from '../options/application-files.ts'
 import {
   APPLICATION_FILE,
   type ApplicationSpec,
@@ -80,7 +81,8 @@ export async function offerToKeepFiles(
   found: readonly WrittenFilesReport[],
   application: ApplicationSpec,
 ): Promise<string[] | undefined> {
-  const document = parseDocument(readFileSync(APPLICATION_FILE, 'utf8'))
+  const file = findBaseFile()
+  const document = readYamlDocument(file)
   const tokens: string[] = []
   for (const [name, serviceReports] of Map.groupBy(found, ({ advice }) => advice?.service)) {
     const settings = document.getIn(['services', name])
@@ -100,8 +102,8 @@ export async function offerToKeepFiles(
     settings.delete('scale')
     tokens.push(...serviceReports.flatMap(({ host, token }) => (host === answer.host ? [] : token)))
   }
-  writeFileSync(APPLICATION_FILE, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
-  printMessage(`Your answer is now in ${APPLICATION_FILE}, so remember to commit that file.`)
+  writeYamlDocument(file, document)
+  printMessage(`Your answer is now in ${file}, so remember to commit that file.`)
   return tokens
 }
 

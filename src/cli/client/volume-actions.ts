@@ -20,6 +20,7 @@ import { askForConfirmation } from '../output/confirmation.ts'
 import { formatSize } from '../output/data-text.ts'
 import { createInterruptSignal, printMessage, printMessageOrJson } from '../output/output.ts'
 import { Terminal } from '../output/terminal.ts'
+import { resolveTypedPath } from '../options/project-file.ts'
 import { deploy } from './deploy.ts'
 
 export interface VolumesOptions extends ApiOptions {
@@ -122,7 +123,8 @@ async function runImport(
   const uses = listVolumeUses(application.services)
   const archives = new Map<string, string>()
   for (let index = 0; index < args.length; index += 2) {
-    const [typed = '', path = ''] = args.slice(index)
+    const typed = args[index] ?? ''
+    const path = resolveTypedPath(args[index + 1] ?? '')
     const volume = normalizePath(typed)
     const count = uses.filter(({ name }) => name === volume).length
     if (count === 0)

@@ -1,5 +1,5 @@
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { findProjectFile } from '../options/project-file.ts'
 import { AgentUnreachableError, apiRequest, LateResponseError } from '../../cluster/api/index.ts'
 import {
   hasCode,
@@ -8,6 +8,7 @@ import {
   MusterError,
   poll,
   printableLines,
+  readTextFileAsync,
   readUnitState,
 } from '../../base/tools/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
@@ -46,7 +47,7 @@ class WrongDirectoryError extends MusterError {
  */
 export async function explainWrongDirectory(failure: unknown): Promise<unknown> {
   const hasNoSocket = failure instanceof AgentUnreachableError && hasCode(failure.cause, 'ENOENT')
-  if (!hasNoSocket || existsSync('muster.yaml')) return failure
+  if (!hasNoSocket || findProjectFile() !== undefined) return failure
   const { DEFAULT_FILE } = await import('../../config/index.ts')
   if (existsSync(DEFAULT_FILE) || (await readUnitState('muster')) !== undefined) return failure
   return new WrongDirectoryError(
@@ -62,7 +63,7 @@ export async function printStartAdvice(failure: unknown): Promise<void> {
   const state = await readUnitState('muster')
   const isBusy = failure instanceof Error && failure.cause instanceof LateResponseError
   if (isForbidden || isBusy || state === 'active') return
-  if (/^hosts:/m.test(await readFile('muster.yaml', 'utf8').catch(() => '')))
+  if (/^hosts:/m.test(await readTextFileAsync(findProjectFile() ?? '').catch(() => '')))
     return printMessage(
       "You are in an application's directory, but this command acts on a single host. Run it on that host",
     )

@@ -1,4 +1,3 @@
-import { existsSync } from 'node:fs'
 import {
   type AgentConfig,
   type ConfigInput,
@@ -29,7 +28,8 @@ import { Signals } from '../host/signals.ts'
 import { commitUnlessUpgrading, prepareState } from '../host/state.ts'
 import { Syslog } from '../host/syslog.ts'
 import { type CommandSpec, option, splitAtDoubleDash } from '../options/command-spec.ts'
-import { chooseFallbackDirs } from '../options/standard-dirs.ts'
+import { enterProjectDirectory, findLocalFile } from '../options/project-file.ts'
+import { chooseFallbackDirs, chooseUserDirs } from '../options/standard-dirs.ts'
 import { toInteger } from '../options/to-integer.ts'
 
 export const command = createAgentCommand(
@@ -38,10 +38,9 @@ export const command = createAgentCommand(
 
 /**
  * Creates the spec for the `agent` or `up` command.
- * @param localFile a configuration file that the agent reads instead of /etc/muster/muster.yaml, if it
- *   exists
+ * @param usesProjectFile true if the project's `muster.yaml` comes before /etc/muster/muster.yaml
  */
-export function createAgentCommand(example: string, localFile?: string): CommandSpec {
+export function createAgentCommand(example: string, usesProjectFile = false): CommandSpec {
   // Files and directories share one list to preserve their order, because later ones override earlier
   // ones.
   const files: { kind: 'file' | 'dir'; path: string }[] = []
@@ -73,7 +72,7 @@ export function createAgentCommand(example: string, localFile?: string): Command
     ],
     notes: `If you give a command after --, the agent runs it as a service named web.
 Defaults are in parentheses. Every option also works with one dash, as in Serf.
-Without -f, the agent reads the file named by MUSTER_CONFIG_FILE. If that is not set, it reads ${localFile === undefined ? '' : `./${localFile} if it exists, and otherwise `}/etc/muster/muster.yaml.
+Without -f, the agent reads the file named by MUSTER_CONFIG_FILE. If that is not set, it reads ${usesProjectFile ? './muster.yaml if it exists, and otherwise ' : ''}/etc/muster/muster.yaml.
 For all settings and their environment variables, see docs/reference/configuration.md`,
     examples: [example],
     connection: 'none',
@@ -83,10 +82,14 @@ For all settings and their environment variables, see docs/reference/configurati
       if (args[0] !== undefined)
         throw new UsageError(`unexpected argument "${printable(args[0])}"; write -- before a command`)
       const usesDefaultFile = files.length === 0 && !process.env['MUSTER_CONFIG_FILE']
-      if (localFile !== undefined && usesDefaultFile && existsSync(localFile))
-        files.push({ kind: 'file', path: localFile })
+      if (usesProjectFile && usesDefaultFile) {
+        // A command after `--` is meant for the directory in which it was typed.
+        if (program.length === 0) enterProjectDirectory()
+        const path = findLocalFile()
+        if (path !== undefined) files.push({ kind: 'file', path })
+      }
       const notificationFd = toInteger('notification-fd', options.notificationFd, 3, 15)
-      const dirs = isContainerMainProcess() ? chooseFallbackDirs() : undefined
+      const dirs = isContainerMainProcess() ? chooseFallbackDirs() : chooseUserDirs(process.env)
       process.exitCode = await runAgent({
         files,
         flags,

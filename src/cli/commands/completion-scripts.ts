@@ -14,6 +14,7 @@ interface CommandInfo {
     readonly flags: readonly string[]
     readonly description: string
     readonly takesValue: boolean
+    readonly choices: readonly string[]
   }[]
 }
 
@@ -35,8 +36,18 @@ function toCommandInfo(command: Command): CommandInfo {
         flags: [option.short, option.long].filter(flag => flag !== undefined),
         description: option.description,
         takesValue: option.required || option.optional,
+        choices: option.argChoices ?? [],
       })),
   }
+}
+
+/** Returns the cases of a shell's `case` statement for the options that have a list of values. */
+function listValueCases(commands: readonly CommandInfo[], format: (values: string) => string): string {
+  const cases = commands
+    .flatMap(({ options }) => options)
+    .filter(({ choices }) => choices.length > 0)
+    .map(({ flags, choices }) => `    ${flags.join('|')}) values=${format(choices.join(' '))} ;;`)
+  return [...new Set(cases)].join('\n')
 }
 
 function bashScript(name: string, commands: readonly CommandInfo[]): string {
@@ -52,6 +63,9 @@ _${name}() {
   else case \${COMP_WORDS[1]} in
 ${cases.join('\n')}
   esac; fi
+  case \${COMP_WORDS[COMP_CWORD-1]} in
+${listValueCases(commands, quote)}
+  esac
   [[ $word == -* ]] && values=$flags
   COMPREPLY=($(compgen -W "$values" -- "$word"))
 }
@@ -81,6 +95,9 @@ _${name}() {
   case $words[2] in
 ${cases.join('\n')}
   esac
+  case $words[CURRENT-1] in
+${listValueCases(commands, values => `(${values})`)}
+  esac
   if [[ $PREFIX == -* ]]; then _describe option flags
   elif (( $#values )) && compadd -a values; then return
   else _files; fi
@@ -96,11 +113,11 @@ function fishScript(name: string, commands: readonly CommandInfo[]): string {
     return [
       `${complete} -f -n __fish_use_subcommand -a ${command.name} -d ${quoteForFish(command.description)}`,
       ...command.choices.map(choice => `${complete} -f ${afterCommand} -a ${choice}`),
-      ...command.options.map(({ flags, description, takesValue }) => {
+      ...command.options.map(({ flags, description, takesValue, choices }) => {
         const names = flags.map(flag =>
           flag.startsWith('--') ? `-l ${flag.slice(2)}` : `-s ${flag.slice(1)}`,
         )
-        const value = takesValue ? ' -r' : ''
+        const value = choices.length > 0 ? ` -x -a '${choices.join(' ')}'` : takesValue ? ' -r' : ''
         return `${complete} ${afterCommand} ${names.join(' ')}${value} -d ${quoteForFish(description)}`
       }),
     ]

@@ -1,7 +1,8 @@
-import { existsSync, readFileSync } from 'node:fs'
 import { APPLICATION_FILE, listOpenQuestions, VARIABLES_FILE } from '../../application/index.ts'
 import { shell, commandSucceeds, UsageError } from '../../base/tools/index.ts'
 import { manualDirectory } from '../../deploy/index.ts'
+import { findBaseFile, readAndParse } from '../options/application-files.ts'
+import { enterProjectDirectory, findLocalFile } from '../options/project-file.ts'
 import { type CommandSpec, listOption, option } from '../options/command-spec.ts'
 import { DEPLOY_OPTIONS, deploy, IGNORE_ERRORS } from '../client/deploy.ts'
 import type { InitialConfigOptions } from '../client/initial-config.ts'
@@ -40,6 +41,10 @@ The exit status is 0 if every host that you didn't skip is running this release.
   connection: 'none',
   async run(options: Parameters<typeof deploy>[0] & InitialConfigOptions) {
     let isFirst = false
+    // These options ask for a new application, even below the directory of another one.
+    const wantsNewFile =
+      Boolean(options.hosts?.length) || (options.domain ?? options.from) !== undefined
+    if (!wantsNewFile) enterProjectDirectory()
     if (
       !options.remove &&
       (await commandSucceeds(['git', 'ls-files', '--error-unmatch', `:(icase)${VARIABLES_FILE}`]))
@@ -47,12 +52,12 @@ The exit status is 0 if every host that you didn't skip is running this release.
       throw new UsageError(
         shell`${VARIABLES_FILE} is tracked by git, so anyone who can read this repository can read its secrets. Nothing was changed.\nRun: git rm --cached ${VARIABLES_FILE}\nThen add it to .gitignore, and replace the secrets with new values. If you didn't create this file, delete it`,
       )
-    if (!existsSync(APPLICATION_FILE) && !options.remove) {
+    if (findLocalFile() === undefined && !options.remove) {
       const { generateInitialConfig: writeFirstFile } = await import('../client/initial-config.ts')
       const written = await writeFirstFile(options)
       if (written === undefined) return
       isFirst = written.isFirst
-    } else if (options.hosts?.length || (options.domain ?? options.from) !== undefined)
+    } else if (wantsNewFile)
       throw new UsageError(
         `--hosts, --domain and --from are only used to generate ${APPLICATION_FILE}, which already exists. Edit that file instead, and run: muster deploy`,
       )
@@ -62,7 +67,7 @@ The exit status is 0 if every host that you didn't skip is running this release.
 }
 
 function assertNoOpenQuestions(): void {
-  const points = listOpenQuestions(readFileSync(APPLICATION_FILE, 'utf8'))
+  const points = readAndParse(findBaseFile(), listOpenQuestions)
   if (points.length > 0)
     throw new UsageError(
       `nothing was deployed, because ${APPLICATION_FILE} has unresolved items:\n- ${points.join('\n- ')}\nCorrect the file if needed, delete the lines marked OPEN, and run: muster deploy\nTo answer these questions interactively instead, delete the file and run the same command in a terminal`,

@@ -10,6 +10,7 @@ import {
   type StateLocation,
   undoMigration,
 } from '../../replicas/migrations/index.ts'
+import { assertEnvFilesKeepValues } from '../host/reread-values.ts'
 import { locateState, withoutAgent } from '../host/state.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
 
@@ -40,6 +41,7 @@ async function runStep(step: string | undefined, version: string | undefined): P
 
 /** Loads the configuration as the agent would after a migration, without changing the state. */
 async function check(input: ConfigInput, { stateDir }: StateLocation): Promise<void> {
+  assertEnvFilesKeepValues(input, stateDir)
   using copy = mkdtempDisposableSync(`${tmpdir()}/muster-check.`)
   const missingBytes = await copyMigratedReleases(stateDir, copy.path)
   if (missingBytes > 0)

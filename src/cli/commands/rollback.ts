@@ -10,7 +10,7 @@ export const command: CommandSpec = {
     option('--force', 'roll back even if that removes basic_auth or ip_allow_list'),
   ],
   notes: `RELEASE is a prefix of a release ID or commit hash. The default is the release before the active one, so each further rollback goes back one more release.
-Code, settings and secrets are rolled back together. A rollback doesn't build anything or run pre_deploy, and it leaves volumes and databases as they are.
+Code and settings are rolled back together, but secrets keep their current values. A rollback doesn't build anything or run pre_deploy, and it leaves volumes and databases as they are.
 
 The exit status is 0 if every host that you didn't skip is running that release. See ${manualDirectory()}/guides/rollback.md`,
   examples: ['muster rollback', 'muster rollback 4f2a9c1 --dry-run'],

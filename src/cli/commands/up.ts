@@ -1,3 +1,3 @@
 import { createAgentCommand } from './agent.ts'
 
-export const command = createAgentCommand('muster up', 'muster.yaml')
+export const command = createAgentCommand('muster up', true)

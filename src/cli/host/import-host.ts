@@ -1,15 +1,18 @@
 /** Gives `muster import` access to this host's name, files and user accounts. */
-import { readdirSync, readFileSync, realpathSync } from 'node:fs'
+import { readdirSync, realpathSync } from 'node:fs'
 import { hostname } from 'node:os'
 import {
   findAccount,
   listNonRootWritableEntries,
   hasCode,
   isRoot,
-  messageOf,
+  describeReadFailure,
+  readTextFile,
 } from '../../base/tools/index.ts'
 import { systemHostAccess } from '../../config/index.ts'
 import { type ImportHost, ImportError, type SourceFile } from '../../operator/import/index.ts'
+
+const FILE_BYTES_MAX = 4 * 2 ** 20
 
 export const thisHost: ImportHost = {
   name: hostname(),
@@ -49,7 +52,7 @@ function listNonRootWriters(path: string): (string | undefined)[] {
 function readText(path: string): string {
   const isForeign =
     isRoot() && realpathSync(path) !== '/dev/null' && listNonRootWritableEntries(path).length > 0
-  return isForeign ? systemHostAccess.readEnvFile(path, undefined) : readFileSync(path, 'utf8')
+  return isForeign ? systemHostAccess.readEnvFile(path, undefined) : readTextFile(path, FILE_BYTES_MAX)
 }
 
 /**
@@ -61,6 +64,6 @@ function readIfExists<T>(path: string, read: () => T): T | undefined {
     return read()
   } catch (cause) {
     if (hasCode(cause, 'ENOENT') || hasCode(cause, 'ENOTDIR')) return undefined
-    throw new ImportError(`cannot read ${path}: ${messageOf(cause)}`, { cause })
+    throw new ImportError(describeReadFailure(path, cause), { cause })
   }
 }

@@ -14,6 +14,7 @@ import {
   migrateState,
   type StateLocation,
 } from '../../replicas/migrations/index.ts'
+import { assertEnvFilesKeepValues } from './reread-values.ts'
 
 /**
  * Migrates the state if it has an older format. This comes before the configuration is loaded, because
@@ -24,6 +25,7 @@ export async function prepareState(input: ConfigInput): Promise<void> {
   const location = locateState(input)
   if (location === undefined || !existsSync(location.stateDir)) return
   if (assertKnownFormat(location.stateDir)?.number === FORMAT.number) return
+  assertEnvFilesKeepValues(input, location.stateDir)
   await withoutAgent(location, () => migrateState(location))
 }
 

@@ -1,22 +1,42 @@
 /** Finds and reads `muster.yaml` and its override files in the current directory. */
-import { existsSync, lstatSync, readdirSync, readFileSync, statSync } from 'node:fs'
-import { dirname, resolve } from 'node:path'
-import { parseDocument } from 'yaml'
-import { parseEnvFile, shell, UsageError } from '../../base/tools/index.ts'
+import { existsSync, lstatSync, readdirSync, readFileSync, statSync, writeFileSync } from 'node:fs'
+import { basename, dirname, resolve } from 'node:path'
+import { Document, parseAllDocuments } from 'yaml'
+import {
+  decodeForSearch,
+  describeReadFailure,
+  MusterError,
+  parseEnvFile,
+  readTextFile,
+  shell,
+  UsageError,
+} from '../../base/tools/index.ts'
 import {
   APPLICATION_FILE,
   type ApplicationSpec,
+  DEFERRED_NAME,
   formatFileOption,
   readApplication,
   VARIABLES_FILE,
 } from '../../application/index.ts'
 import { printMessage } from '../output/output.ts'
+import {
+  enterProjectDirectory,
+  findLocalFile,
+  findProjectFile,
+  resolveTypedPath,
+} from './project-file.ts'
 
 /**
  * A file larger than this is assumed to be something other than a Muster configuration, such as a lock
  * file.
  */
 const FILE_BYTES_MAX = 256 * 1024
+
+/** Has the exit status of an unreachable agent, as for the commands that also work on a host. */
+class NoApplicationError extends MusterError {
+  readonly code = 'NO_APPLICATION'
+}
 
 export interface FileOptions {
   readonly file?: string | undefined
@@ -27,7 +47,13 @@ export interface FileOptions {
  * `MUSTER_FILE`.
  */
 export function findOverrideFile({ file }: FileOptions): string | undefined {
-  return file ?? process.env['MUSTER_FILE']
+  const typed = file ?? process.env['MUSTER_FILE']
+  // In a subdirectory, both `staging.yaml` and `../staging.yaml` mean the file beside `muster.yaml`.
+  return typed &&
+    resolve(resolveTypedPath(typed)) === resolve(basename(typed)) &&
+    typed.startsWith('..')
+    ? basename(typed)
+    : typed
 }
 
 /**
@@ -36,29 +62,36 @@ export function findOverrideFile({ file }: FileOptions): string | undefined {
  */
 export function resolveApplicationFiles(options: FileOptions): string[] {
   const file = findOverrideFile(options)
-  if (file === undefined || resolve(file) === resolve(APPLICATION_FILE)) return [APPLICATION_FILE]
+  const base = findBaseFile()
+  if (file === undefined || resolve(file) === resolve(base)) return [base]
   // The override file must be a YAML file in the current directory, because
   // `listOverrideFilesWithHosts` only looks for those.
   if (dirname(resolve(file)) !== resolve('.') || !isYaml(file))
     throw new UsageError(
       `${options.file === undefined ? 'MUSTER_FILE' : 'the option --file'} must name a .yaml file in the same directory as ${APPLICATION_FILE}, not "${file}"`,
     )
-  return [APPLICATION_FILE, file]
+  return [base, file]
+}
+
+/** Returns `muster.yaml`, or `muster.yml` if the current directory only has that. */
+export function findBaseFile(): string {
+  return findLocalFile() ?? APPLICATION_FILE
 }
 
 /**
- * Returns true if the current directory contains an application's `muster.yaml`, as opposed to an
+ * Returns true if `findProjectFile` finds an application's `muster.yaml`, as opposed to an
  * agent's configuration of the same name.
  * @throws UsageError if the command runs as root and the file belongs to another user. A compromised
  *   application could otherwise plant a file that lists an attacker's hosts, and root's commands and
  *   their input would be forwarded to those hosts. Git has `safe.directory` for the same reason.
  */
 export function hasApplicationFile(): boolean {
-  if (readIdentifyingKeys(APPLICATION_FILE).length === 0) return false
+  const path = findProjectFile()
+  if (path === undefined || readIdentifyingKeys(path).length === 0) return false
   const trusted = [0, Number(process.env['SUDO_UID'])]
-  if (process.getuid?.() !== 0 || trusted.includes(lstatSync(APPLICATION_FILE).uid)) return true
+  if (process.getuid?.() !== 0 || trusted.includes(lstatSync(path).uid)) return true
   throw new UsageError(
-    `./${APPLICATION_FILE} belongs to another user, so nothing was done. To act on this host, run the command in another directory. To act on the hosts in that file, add ${shell`--file ${APPLICATION_FILE}`}`,
+    `./${path} belongs to another user, so nothing was done. To act on this host, run the command in another directory. To act on the hosts in that file, add ${shell`--file ${path}`}`,
   )
 }
 
@@ -68,7 +101,7 @@ export function hasApplicationFile(): boolean {
  */
 export function listOverrideFilesWithHosts(): string[] {
   return readdirSync('.').filter(
-    path => isYaml(path) && path !== APPLICATION_FILE && readIdentifyingKeys(path).length === 2,
+    path => isYaml(path) && path !== findBaseFile() && readIdentifyingKeys(path).length === 2,
   )
 }
 
@@ -77,10 +110,13 @@ export function listOverrideFilesWithHosts(): string[] {
  * @throws UsageError or ConfigError if a file is missing or invalid
  */
 export function loadApplication(options: FileOptions): ApplicationSpec {
-  const files = resolveApplicationFiles(options).map(path => {
+  enterProjectDirectory()
+  const files = resolveApplicationFiles(options).map((path, index) => {
     if (!existsSync(path))
-      throw new UsageError(`there is no ${path} here. Run this command in your application's directory`)
-    return { path, text: readFileSync(path, 'utf8') }
+      throw new (index === 0 ? NoApplicationError : UsageError)(
+        `there is no ${path} here. Run this command in your application's directory`,
+      )
+    return { path, text: readAndParse(path, text => text) }
   })
   const application = readApplication(files, readInterpolationVariables())
   const needsOption = options.file !== undefined && application.secondFile !== undefined
@@ -95,11 +131,37 @@ export function loadApplication(options: FileOptions): ApplicationSpec {
  * take precedence over the values in `VARIABLES_FILE`.
  */
 export function readInterpolationVariables(): Readonly<Record<string, string | undefined>> {
+  return { ...readSavedVariables(), ...process.env }
+}
+
+/** Reads `VARIABLES_FILE`, if it exists. */
+export function readSavedVariables(): Record<string, string> {
   const stats = lstatSync(VARIABLES_FILE, { throwIfNoEntry: false })
+  if (stats === undefined) return {}
   // Refuse symlinks, because a symlink in a repository could point to any secret on the user's machine.
-  if (stats?.isFile() === false)
+  if (!stats.isFile())
     throw new UsageError(`${VARIABLES_FILE} must be a regular file, not a symlink or a directory`)
-  return { ...(stats && parseEnvFile(readFileSync(VARIABLES_FILE, 'utf8'))), ...process.env }
+  return readAndParse(VARIABLES_FILE, text =>
+    parseEnvFile(text, VARIABLES_FILE, { deferred: DEFERRED_NAME }),
+  )
+}
+
+/** Reads a YAML file with its comments, even if it has errors. */
+export function readYamlDocument(path: string): Document {
+  return readAndParse(path, text => parseAllDocuments(text)[0] ?? new Document())
+}
+
+export function writeYamlDocument(path: string, document: Document): void {
+  writeFileSync(path, document.toString({ lineWidth: 0, flowCollectionPadding: false }))
+}
+
+/** @throws UsageError if the file can't be read, or if `parse` throws */
+export function readAndParse<T>(path: string, parse: (text: string) => T): T {
+  try {
+    return parse(readTextFile(path))
+  } catch (failure) {
+    throw new UsageError(describeReadFailure(path, failure))
+  }
 }
 
 function isYaml(path: string): boolean {
@@ -113,6 +175,6 @@ function isYaml(path: string): boolean {
 function readIdentifyingKeys(path: string): string[] {
   const stats = statSync(path, { throwIfNoEntry: false })
   if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return []
-  const document = parseDocument(readFileSync(path, 'utf8'))
-  return ['name', 'hosts'].filter(key => document.has(key))
+  const [document] = parseAllDocuments(decodeForSearch(readFileSync(path)))
+  return ['name', 'hosts'].filter(key => document?.has(key))
 }

@@ -51,3 +51,9 @@ export function assertCommandExists(args: readonly string[], commands: readonly 
 export function findCommandName(args: readonly string[]): string | undefined {
   return args.find(text => text !== 'help' && !text.startsWith('-'))
 }
+
+/** Returns true if the command line asks for JSON. It also works if the command line has an error. */
+export function wantsJson(args: readonly string[]): boolean {
+  const own = args.includes('--') ? args.slice(0, args.indexOf('--')) : args
+  return /(^|\0)(-o\0?|--(output|format)[=\0])json(\0|$)/.test(own.join('\0'))
+}

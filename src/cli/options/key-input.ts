@@ -1,6 +1,6 @@
-import { text } from 'node:stream/consumers'
+import { buffer } from 'node:stream/consumers'
 import { systemHostAccess } from '../../config/index.ts'
-import { messageOf, UsageError } from '../../base/tools/index.ts'
+import { decodeText, messageOf, UsageError } from '../../base/tools/index.ts'
 import { option } from './command-spec.ts'
 
 export const KEY_FILE_OPTION = option(
@@ -31,7 +31,8 @@ export async function readKeyFileOption({ keyFile }: KeyOptions) {
 export async function readKeys(path: string): Promise<string[]> {
   const name = path === '-' ? 'standard input' : path
   try {
-    const content = path === '-' ? await text(process.stdin) : systemHostAccess.readText(path)
+    const content =
+      path === '-' ? decodeText(await buffer(process.stdin), 'it') : systemHostAccess.readText(path)
     const keys = content.match(/\S+/g)
     if (keys === null) throw new Error('it is empty')
     return keys

@@ -32,7 +32,7 @@ const USAGE_ERRORS: ReadonlySet<string> = new Set([
 export function chooseExitCode(thrown: unknown): number {
   const code = codeOf(thrown)
   if (USAGE_ERRORS.has(code) || isInvalidRequest(thrown)) return EXIT.usage
-  if (code === 'AGENT_UNREACHABLE' || code === 'RPC_UNREACHABLE') return EXIT.unreachable
+  if (['AGENT_UNREACHABLE', 'RPC_UNREACHABLE', 'NO_APPLICATION'].includes(code)) return EXIT.unreachable
   if (code === 'API_REFUSED') return EXIT.refused
   if (code === 'RPC_TIMED_OUT') return EXIT.timedOut
   return EXIT.failed
@@ -76,6 +76,6 @@ export function reportCommandFailure(thrown: unknown): void {
   process.exitCode = chooseExitCode(thrown)
 }
 
-function codeOf(thrown: unknown): string {
+export function codeOf(thrown: unknown): string {
   return thrown instanceof Error && 'code' in thrown ? String(thrown.code) : ''
 }

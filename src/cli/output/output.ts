@@ -1,5 +1,5 @@
-import { UsageError } from '../../base/tools/index.ts'
-import { EXIT } from './exit.ts'
+import { hideSecrets, UsageError } from '../../base/tools/index.ts'
+import { codeOf, errorText, EXIT } from './exit.ts'
 
 export interface OutputOptions {
   /** The value of `-o`. */
@@ -8,7 +8,8 @@ export interface OutputOptions {
   readonly format?: Format
 }
 
-export type Format = 'text' | 'json'
+export const FORMATS = ['text', 'json'] as const
+export type Format = (typeof FORMATS)[number]
 
 export function resolveOutputFormat({ output, format }: OutputOptions): Format {
   return output ?? format ?? 'text'
@@ -23,8 +24,17 @@ export function parseFormat(text: string): Format {
   throw new UsageError(`-o: "${text}" is not a format; use text or json`)
 }
 
+let hasPrinted = false
+
+/** Prints an error as JSON, unless the command has printed its own result. */
+export function printJsonError(thrown: unknown): void {
+  if (hasPrinted) return
+  printJson({ error: { code: codeOf(thrown) || 'FAILED', message: hideSecrets(errorText(thrown)) } })
+}
+
 /** Prints a result to standard output. */
 export function print(text: string): void {
+  hasPrinted = true
   exitOnOutputError()
   process.stdout.write(`${text}\n`)
 }

@@ -21,6 +21,7 @@ import {
   formatLocalAddresses,
   type PathEntry,
   makeHostNameUnique,
+  readTextFile,
 } from '../../base/tools/index.ts'
 import { readEnvFile } from '../../host/supervisor/index.ts'
 
@@ -28,9 +29,9 @@ import { readEnvFile } from '../../host/supervisor/index.ts'
 export interface HostAccess {
   /**
    * Reads a file or a pipe.
-   * @throws The system's error, or an error if the content is larger than 4 MiB.
+   * @throws The system's error, or an error if the content is too large or isn't text.
    */
-  readText(path: string): string
+  readText(path: string, bytesMax?: number): string
   /**
    * Reads a service's `env_file`, which must be a regular file. If anyone other than root could replace
    * the file, it is read with the permissions of `user`.
@@ -83,37 +84,7 @@ export interface FileStart {
   readonly isExecutable: boolean
 }
 
-/**
- * The maximum size of a file to read. `parseYamlOrJson` accepts at most 2^20 characters, and each character
- * takes up to 4 bytes.
- */
-const TEXT_BYTES_MAX = 4 * 2 ** 20
-
 const LOOKUP_MS = 10_000
-
-/**
- * Reads a file of at most `TEXT_BYTES_MAX` bytes. The bytes are counted while reading, because pipes
- * and devices don't report a size.
- */
-function readText(path: string): string {
-  const file = openSync(path, 'r')
-  try {
-    const chunks: Buffer[] = []
-    let bytes = 0
-    while (bytes <= TEXT_BYTES_MAX) {
-      const chunk = Buffer.alloc(64 * 1024)
-      const read = readSync(file, chunk)
-      if (read === 0) return Buffer.concat(chunks).toString()
-      chunks.push(chunk.subarray(0, read))
-      bytes += read
-    }
-    throw new Error(
-      `${path} is larger than ${TEXT_BYTES_MAX / 2 ** 20} MiB, too large for a configuration`,
-    )
-  } finally {
-    closeSync(file)
-  }
-}
 
 function scanSubdirectories(path: string, files: readonly string[]): ScannedDirectory[] {
   return readdirSync(path).flatMap(name => {
@@ -190,7 +161,7 @@ function resolveHostName(hostName: string): string | undefined {
 }
 
 export const systemHostAccess: HostAccess = {
-  readText,
+  readText: readTextFile,
   readEnvFile,
   writerOf: findUserWhoCanModify,
   listFiles: path => readdirSync(path).filter(name => statSync(`${path}/${name}`).isFile()),

@@ -15,6 +15,8 @@ interface Losses {
 export const ACCESS_REFUSALS = {
   'neighbours-close': (losses: Losses & { token: string }, wording: Wording) =>
     lossesText(losses, wording) + howToAccept(losses.token, wording),
+  'values-reread': ({ names, token }: { names: Names; token: string }, wording: Wording) =>
+    `this deploy would change ${joinNames(names)}, because the version of Muster that made the last deploy read quotes, backslashes, \${…} or accented letters differently. If a value is an encryption key or a database's password, keep it: print it with "muster run${wording.fileOption} SERVICE -- printenv NAME", and write it without quotes or in single quotes${howToAccept(token, wording)}`,
   'hosts-removed': (
     {
       hosts,

@@ -2,6 +2,7 @@
  * The planner's input: what the user asked for (`Intent`), and what `drivers/observe.ts` observed on
  * the hosts (`Facts`). All of it is plain data.
  */
+import type { RereadValue } from '../../replicas/migrations/index.ts'
 import type { ApplicationSpec, Declaration, HostSpec, UnsetVariable } from '../../application/index.ts'
 import { isLoopback, isPrivate } from '../../base/tools/index.ts'
 import type { Volume } from '../../replicas/applications/schema.ts'
@@ -27,6 +28,8 @@ export type Intent = {
       readonly kind: 'deploy'
       readonly source: Source
       readonly unset: readonly UnsetVariable[]
+      /** The values that an earlier version of Muster may have read differently. */
+      readonly reread?: readonly RereadValue[]
       /**
        * If true, the deploy reuses no earlier build or cache, and stops the application before starting
        * the new release.

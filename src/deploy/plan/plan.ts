@@ -12,6 +12,7 @@ import { planLanguages } from './languages.ts'
 import { planOtherApplications } from './neighbors.ts'
 import { planPublicIps } from './public-ips.ts'
 import { planRelease } from './release.ts'
+import { checkRereadValues } from './reread-values.ts'
 import { planRestore } from './restore.ts'
 import { checkRoles, planDemotions } from './roles.ts'
 import { planRollback } from './rollback.ts'
@@ -144,6 +145,7 @@ function* planDeploy(observedSite: Site, intent: DeployIntent): RuleResults<Goal
   yield* checkSafeToReplaceRunningCode(observedSite, intent)
   if (intent.unset.length > 0) return undefined
   const site = { ...observedSite, application: yield* planLanguages(observedSite, intent) }
+  yield* checkRereadValues(site, intent)
   yield* checkSecrets(site)
   yield* checkServedFiles(site.application)
   yield* checkAccessRuleBypass(site.application)

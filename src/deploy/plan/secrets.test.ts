@@ -1,5 +1,6 @@
 import { expect, test } from 'vitest'
 import { DB, ModelSite, WEB } from '../../../test/support/model-site.ts'
+import { listRereadValues } from '../../replicas/migrations/index.ts'
 import { remarkText } from './sentences.ts'
 
 const storedOn = (site: ModelSite, label: string) =>
@@ -90,6 +91,18 @@ test('a rollback to a release from before the isolation stays isolated, with the
     origin: { isIsolated: true },
     settings: { services: { shop_web: { host_paths: ['/srv/fonts'] } } },
   })
+})
+
+test('a value that an earlier version read differently only changes with consent (N1)', async () => {
+  const site = new ModelSite('lan')
+  const file = { services: { web: { command: 'serve', domains: '*', env: { URL: 'db://${KEY}@a' } } } }
+  const reread = listRereadValues(String.raw`KEY="ab\"cd"`, { KEY: 'ab"cd' })
+  const next = { file, variables: { KEY: 'ab"cd' }, reread }
+  expect(site.plan(next).refusals).toEqual([])
+  await site.run({ file, variables: { KEY: 'ab\\' } })
+  expect(site.plan(next).refusals).toMatchObject([{ code: 'values-reread', names: ['KEY'] }])
+  await site.run({ ...next, accepts: ['values-reread'] })
+  expect(site.plan({ ...next, version: 2 }).refusals).toEqual([])
 })
 
 test('sharing a database restarts nothing', async () => {

@@ -18,3 +18,4 @@ export {
 export { OlderAgents } from './older-agents.ts'
 export { FormatFile, Journal } from './schema.ts'
 export { assertReadableSnapshot, CONVERT_SNAPSHOT_LAYOUT, OLDER_SNAPSHOT_TAGS } from './snapshots.ts'
+export { listGarbledValues, listRereadValues, type RereadValue } from './env-values.ts'

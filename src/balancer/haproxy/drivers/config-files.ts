@@ -18,7 +18,7 @@ import {
   hasCode,
   makeDirectory,
   messageOf,
-  readRegularFile,
+  readTextFileAsync,
   replaceFile,
 } from '../../../base/tools/index.ts'
 import { chrootPath, luaPath, maintenanceMapPath, workerSocketDirectory } from '../config/config.ts'
@@ -154,7 +154,7 @@ const TEMPLATE_BYTES_MAX = 1 << 20
  */
 export async function readTemplate(path: string): Promise<string> {
   try {
-    return await readRegularFile(path, TEMPLATE_BYTES_MAX)
+    return await readTextFileAsync(path, TEMPLATE_BYTES_MAX)
   } catch (thrown) {
     throw new TemplateError(`cannot read the template ${path}: ${messageOf(thrown)}`, { cause: thrown })
   }

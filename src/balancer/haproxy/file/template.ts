@@ -31,7 +31,6 @@ export interface Render {
 /**
  * Compiles a Handlebars template. Handlebars is imported on demand, so that an agent that isn't a load
  * balancer never loads it.
- * @param source the template's text. A leading byte order mark is removed, because HAProxy rejects it.
  * @param path the template's path, for error messages
  * @param config determines which names the template may use, including those in `config.data`
  * @param isBuiltIn true for a built-in template. Its rendered pools and frontends can be cached,
@@ -44,7 +43,7 @@ export async function compileTemplate(
   config: BalancerConfig,
   isBuiltIn = false,
 ): Promise<Render> {
-  const { tree, template } = await parseTemplate(source.replace(/^\uFEFF/, ''), path, isBuiltIn)
+  const { tree, template } = await parseTemplate(source, path, isBuiltIn)
   checkBlock(tree, [collectNames(exampleData(config))], path)
   const render = (data: TemplateData) => {
     const rendered = callHandlebars(path, () => template(data))

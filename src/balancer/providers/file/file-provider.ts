@@ -4,7 +4,7 @@ import {
   hasCode,
   Listeners,
   messageOf,
-  readRegularFile,
+  readTextFileAsync,
   type Scope,
   withTimeout,
 } from '../../../base/tools/index.ts'
@@ -156,7 +156,7 @@ class FileProvider implements Provider {
   }
 
   #read(signal: AbortSignal): Promise<string> {
-    this.#reading ??= readRegularFile(this.#path, FILE_BYTES_MAX).finally(() => {
+    this.#reading ??= readTextFileAsync(this.#path, FILE_BYTES_MAX).finally(() => {
       this.#reading = undefined
     })
     return this.#withDiskTimeout(READ_MS_MAX, this.#reading, signal)

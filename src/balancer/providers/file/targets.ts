@@ -41,7 +41,7 @@ const EXAMPLE = '[{ "targets": ["10.0.0.1:3000"] }]'
  * @returns the targets, or an error message if the file as a whole is invalid
  */
 export function parseTargets(text: string, defaultPort: number, usesTls = false): Targets | string {
-  const groups = parseGroups(text.trim()) // `trim` also removes a byte order mark
+  const groups = parseGroups(text.trim())
   if (typeof groups === 'string') return groups
   const targets: Target[] = []
   const refused: string[] = []
@@ -65,6 +65,9 @@ export function parseTargets(text: string, defaultPort: number, usesTls = false)
 function parseGroups(text: string): Group[] | string {
   if (text === '') return 'it is empty'
   const groups = parseJson(text)
+  // Prometheus also reads YAML, but a partly written YAML file is valid and would remove servers.
+  if (groups === undefined && /^-\s+(targets|labels):/m.test(text))
+    return `it is YAML, but Muster only reads JSON, such as ${EXAMPLE}`
   if (groups === undefined) return 'it is not valid JSON, or was only partly written'
   if (!Array.isArray(groups)) return `it is not a list such as ${EXAMPLE}`
   for (const [index, group] of groups.entries()) {

@@ -4,11 +4,9 @@
  * Consul's.
  */
 import { isIP } from 'node:net'
-import { hasCode, messageOf, parseHostPort, quoteLine, readRegularFile } from '../../tools/index.ts'
+import { hasCode, messageOf, parseHostPort, quoteLine, readTextFileAsync } from '../../tools/index.ts'
 import type { SecretRecipients } from './local-port.ts'
 import type { TlsFiles } from '../schema.ts'
-
-const FILE_BYTES_MAX = 2 ** 20
 
 /** One address of a server. */
 export interface RemoteAddress {
@@ -148,7 +146,7 @@ export async function readLogin(
 ): Promise<Credentials | undefined> {
   const { user, password_file } = settings
   if (user === undefined || password_file === undefined) return undefined
-  const password = (await readSmallFile(password_file)).replace(/\r?\n$/, '')
+  const password = (await readSmallFile(password_file)).replace(/\n$/, '')
   if (password === '') throw new Error(`${password_file} is empty`)
   return { user, password }
 }
@@ -159,7 +157,7 @@ export async function readLogin(
  */
 export async function readSmallFile(path: string): Promise<string> {
   try {
-    return await readRegularFile(path, FILE_BYTES_MAX)
+    return await readTextFileAsync(path)
   } catch (failure) {
     const problem = hasCode(failure, 'ENOENT') ? `${path} does not exist` : messageOf(failure)
     throw new Error(problem, { cause: failure })

@@ -1,24 +1,28 @@
 import { constants, type FileHandle, open } from 'node:fs/promises'
+import { assertSize } from '../text.ts'
 
 const UNSIZED_BYTES_MAX = 2 ** 20
 
 /**
- * Reads a text file.
+ * Reads a text file that a program wrote. For a user's file, use `readTextFile`.
  * @throws if the file is not a regular file, is larger than `bytesMax`, or can't be read
  */
 export async function readRegularFile(path: string, bytesMax: number): Promise<string> {
+  return (await readRegularBytes(path, bytesMax)).toString()
+}
+
+export async function readRegularBytes(path: string, bytesMax: number): Promise<Buffer> {
   // Without O_NONBLOCK, opening a pipe could block for ever.
   const file = await open(path, constants.O_RDONLY | constants.O_NONBLOCK)
   try {
     const stats = await file.stat()
     if (!stats.isFile()) throw new Error(`${path} is not a regular file`)
-    if (stats.size > bytesMax)
-      throw new Error(`${path} is ${stats.size} bytes long, but the limit is ${bytesMax} bytes`)
-    if (stats.size > 0) return (await readFirstBytes(file, stats.size)).toString()
+    assertSize(stats.size, bytesMax, path)
+    if (stats.size > 0) return await readFirstBytes(file, stats.size)
     // Files in /proc report a size of 0 and can be endless, so limit how much is read.
     const bytes = await readFirstBytes(file, Math.min(bytesMax, UNSIZED_BYTES_MAX) + 1)
     if (bytes.length > Math.min(bytesMax, UNSIZED_BYTES_MAX)) throw new Error(`${path} is too long`)
-    return bytes.toString()
+    return bytes
   } finally {
     await file.close()
   }

@@ -1,7 +1,7 @@
 /** Takes this host out of its cluster for good. It runs as root, and deletes no data. */
-import { existsSync, readdirSync, readFileSync } from 'node:fs'
+import { existsSync, readdirSync } from 'node:fs'
 import { parseDocument } from 'yaml'
-import { poll, readUnitState, run, writeFileAtomic } from '../../../base/tools/index.ts'
+import { poll, readTextFile, readUnitState, run, writeFileAtomic } from '../../../base/tools/index.ts'
 import { AgentUnreachableError, apiRequest, toRpcSocketPath } from '../../../cluster/api/index.ts'
 import { connectRpc } from '../../../gossip/serf/index.ts'
 import { CONFIG_FILE } from '../../../init/index.ts'
@@ -31,7 +31,7 @@ export async function retireAgent(
   await poll(hasExited, { pauseMs: 200, signal })
   signal.throwIfAborted()
   if (existsSync(CONFIG_FILE)) {
-    const file = parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
+    const file = parseDocument(readTextFile(CONFIG_FILE))
     for (const key of file.has('cluster') ? ['encrypt', 'balancer_key'] : [])
       file.deleteIn(['cluster', key])
     await writeFileAtomic(`${CONFIG_FILE}.old`, file.toString({ lineWidth: 0 }), 0o600)

@@ -2,10 +2,10 @@
  * Edits the agent's configuration on this host, to add or remove the load balancer role or to update
  * the join list. This code runs as root, and the host's services keep running during the change.
  */
-import { existsSync, readFileSync } from 'node:fs'
+import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { type Document, parseDocument } from 'yaml'
-import { parseHostPort, poll, writeFileAtomic } from '../../../base/tools/index.ts'
+import { parseHostPort, poll, readTextFile, writeFileAtomic } from '../../../base/tools/index.ts'
 import { apiRequest } from '../../../cluster/api/index.ts'
 import {
   listBalancerProblems,
@@ -103,7 +103,7 @@ function readConfig(): Document {
     throw new Error(
       `the agent does not use ${CONFIG_FILE}. Change the "balancer" section and cluster.balancer_key in the configuration file that the agent was started with, then run: muster handover`,
     )
-  return parseDocument(readFileSync(CONFIG_FILE, 'utf8'))
+  return parseDocument(readTextFile(CONFIG_FILE))
 }
 
 /**
@@ -112,7 +112,7 @@ function readConfig(): Document {
  *   first.
  */
 async function applyConfig(file: Document, { socket }: Context): Promise<void> {
-  const former = readFileSync(CONFIG_FILE, 'utf8')
+  const former = readTextFile(CONFIG_FILE)
   await writeFileAtomic(CONFIG_FILE, file.toString({ lineWidth: 0 }), 0o600)
   await apiRequest(socket, 'POST /v1/handover')
   const isApplied = async () =>

@@ -1,19 +1,21 @@
 import { spawnSync } from 'node:child_process'
-import { readFileSync, statSync } from 'node:fs'
+import { statSync } from 'node:fs'
 import {
   buildRunAsPrefix,
+  decodeText,
+  readTextFile,
+  TEXT_BYTES_MAX,
+  assertSize,
   findAccount,
   listNonRootWritableEntries,
   isRoot,
-  messageOf,
+  describeReadFailure,
   parseEnvFile,
   type PathEntry,
   findSystemProgram,
 } from '../../../base/tools/index.ts'
 import type { ServiceSpec } from '../spec.ts'
 
-/** The maximum size of an `env_file`. The kernel only accepts about 2 MiB of environment variables. */
-const BYTES_MAX = 2 ** 20
 /**
  * The timeout for the child process that reads the file. It is needed because the agent is blocked
  * while it waits, and the application's user could suspend that process with a signal.
@@ -30,10 +32,10 @@ const NOBODY = 65_534
 export function readEnvFile(path: string, user: string | undefined): string {
   const stats = statSync(path)
   if (!stats.isFile()) throw new Error('it is not a regular file')
-  if (stats.size > BYTES_MAX) throw new Error('it is larger than 1 MiB')
+  assertSize(stats.size, TEXT_BYTES_MAX, 'it')
   const foreign = isRoot() ? listNonRootWritableEntries(path) : []
   const [first] = foreign
-  if (first === undefined) return readFileSync(path, 'utf8')
+  if (first === undefined) return readTextFile(path)
   const owned = foreign.find(({ uid }) => uid !== 0)
   const account = user === undefined ? chooseReaderAccount(owned ?? first) : findAccount(user)
   if (account === undefined) throw new Error(`there is no user ${user}`)
@@ -42,10 +44,10 @@ export function readEnvFile(path: string, user: string | undefined): string {
     file,
     // `nonblock` is needed in case the file has been replaced by a pipe.
     [...args, 'iflag=nonblock', 'status=none'],
-    { env: {}, encoding: 'utf8', maxBuffer: BYTES_MAX, timeout: READ_MS_MAX, killSignal: 'SIGKILL' },
+    { env: {}, maxBuffer: TEXT_BYTES_MAX, timeout: READ_MS_MAX, killSignal: 'SIGKILL' },
   )
-  if (status === 0 && error === undefined) return stdout
-  const reason = error?.message ?? stderr.trim().split(': ').at(-1)
+  if (status === 0 && error === undefined) return decodeText(stdout, path)
+  const reason = error?.message ?? stderr.toString().trim().split(': ').at(-1)
   throw new Error(
     `${reason} for user ${account.name}. Muster reads the file as this user, because users other than root can change ${first.path}. ` +
       'Give the user read access to the file, or move it to /etc/muster',
@@ -76,9 +78,9 @@ export function readEnvFiles(
     try {
       // A container's `user` isn't an account on this host.
       const text = world.readEnvFile(path, image === undefined ? user : undefined)
-      return { path, variables: parseEnvFile(text) }
+      return { path, variables: parseEnvFile(text, path) }
     } catch (cause) {
-      throw new Error(`cannot read ${path}: ${messageOf(cause)}`, { cause })
+      throw new Error(describeReadFailure(path, cause), { cause })
     }
   })
 }

@@ -46,10 +46,7 @@ export interface Remark {
 }
 
 export function parseCfgLines(text: string): CfgLine[] {
-  const lines = text
-    .replace(/^\uFEFF/, '')
-    .replace(/[\r\n]+$/, '')
-    .split(/\r?\n/)
+  const lines = text.replace(/[\r\n]+$/, '').split(/\r?\n/)
   return lines.map((line, index) => {
     const spans = splitRawWords(line)
     return { number: index + 1, text: line, spans, words: spans.map(unquote) }

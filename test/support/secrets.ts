@@ -1,0 +1,60 @@
+/** Generates secrets, and writes them in every form of quoting that people use. */
+import * as fc from 'fast-check'
+
+const PIECES = [
+  ...`"'\`\\$#=!&*%@:;,|<>{}[]~-?/ \t\n`.split(''),
+  ...[
+    'a',
+    'n',
+    't',
+    'Xk29',
+    '0',
+    '007',
+    '1.10',
+    'é',
+    '密',
+    '🔑',
+    'null',
+    'yes',
+    '${',
+    '${A}',
+    ' #',
+    ': ',
+  ],
+]
+
+export const secret = fc
+  .array(fc.constantFrom(...PIECES), { minLength: 1, maxLength: 6 })
+  .map(pieces => pieces.join(''))
+
+export function sampleSecrets(count: number): Promise<string[]> {
+  return fc.sample(secret, { seed: 1, numRuns: count })
+}
+
+/** Each form returns undefined if the format's documented syntax gives these characters another meaning. */
+type Form = (value: string) => string | undefined
+
+const withoutSyntax =
+  (syntax: RegExp, write: (value: string) => string): Form =>
+  value =>
+    syntax.test(value) ? undefined : write(value)
+
+export const ENV_FORMS: Record<string, Form> = {
+  plain: withoutSyntax(/^[\s"']|\s$|\n|[ \t]#/, value => value),
+  single: withoutSyntax(/\\'|'\s*(#|$)|'.*\n/, value => `'${value}'`),
+  'single with escapes': withoutSyntax(/\\'/, value => `'${value.replaceAll("'", "\\'")}'`),
+  double: withoutSyntax(/\\[abfnrtv$"\\0]|"\s*(#|$)|".*\n/, value => `"${value}"`),
+  'double with escapes': value => `"${value.replace(/["\\$]/g, '\\$&')}"`,
+  'double on one line': value => `"${value.replace(/["\\$]/g, '\\$&').replaceAll('\n', '\\n')}"`,
+  'joined as in a shell': withoutSyntax(/\\'|'\n/, value => `'${value.replaceAll("'", "'\\''")}'`),
+  backticks: value => `\`${value}\``,
+}
+
+export const YAML_FORMS: Record<string, Form> = {
+  plain: withoutSyntax(/^[\s"'|>]|^&\S*\s|\s$|\n|[ \t]#/, value => value),
+  single: withoutSyntax(/\n|''|'\s+#/, value => `'${value}'`),
+  'single with escapes': withoutSyntax(/\n/, value => `'${value.replaceAll("'", "''")}'`),
+  double: withoutSyntax(/\n|\\[^!-.]|\\"|"\s+#/, value => `"${value}"`),
+  'double with escapes': value => JSON.stringify(value),
+  block: withoutSyntax(/^\s|\s$/, value => `|-\n        ${value.replaceAll('\n', '\n        ')}`),
+}
