@@ -170,5 +170,6 @@ need_packages
 need_modules
 need_build
 if is_for test && [ "$(id -u)" = 0 ]; then node scripts/runtimes.mjs; fi # only root runs the tests that deploy
+if is_for system; then sh scripts/pebble.sh; fi
 if is_for bench; then sh scripts/conda-parts.sh; fi
 exec "$@"

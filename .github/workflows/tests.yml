@@ -78,8 +78,13 @@ jobs:
       - run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
       - if: matrix.suite != 'test'
         uses: mamba-org/setup-micromamba@v2 # for the lab's Compose, the registries, the orchestrators and the gallery
+      - if: matrix.suite != 'test'
+        uses: actions/setup-go@v6 # for Pebble and the gallery
+        with:
+          go-version: "1.27"
+          cache: false
       - if: startsWith(matrix.suite, 'test:slow')
-        run: apt-get update && apt-get install --yes golang-go maven # for the gallery
+        run: apt-get update && apt-get install --yes maven # for the gallery
       - run: npm run ${{ matrix.suite }}
       - if: failure()
         uses: actions/upload-artifact@v4

@@ -87,6 +87,11 @@ const GROUPS: Readonly<Record<string, readonly ListedCommand[]>> = {
       load: () => import('./commands/maintenance.ts'),
     },
     {
+      usage: 'renew <domain>',
+      description: "replace a domain's TLS certificate now, instead of waiting until it is due",
+      load: () => import('./commands/renew.ts'),
+    },
+    {
       usage: 'move-address [to]',
       description: 'move the virtual IP to another load balancer without breaking connections',
       load: () => import('./commands/move-address.ts'),

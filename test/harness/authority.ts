@@ -1,14 +1,14 @@
 /**
- * An ACME certificate authority for tests. It runs Debian's `pebble` behind a proxy, together with
- * pebble's DNS server.
+ * An ACME certificate authority for tests. It runs a current `pebble` behind a proxy, together with the
+ * DNS server from Debian's `pebble` package.
  */
 import { once } from 'node:events'
-import { appendFileSync, readFileSync, writeFileSync } from 'node:fs'
+import { appendFileSync, existsSync, readFileSync, writeFileSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { createServer, get, request, type Server } from 'node:https'
 import { join } from 'node:path'
 import { text } from 'node:stream/consumers'
-import { programPath } from './programs.ts'
+import { PEBBLE, programPath } from './programs.ts'
 import type { Tier } from './tier.ts'
 import { eventually } from './wait.ts'
 
@@ -24,6 +24,11 @@ interface AuthorityOptions {
   readonly ip?: string
   /** The lifetime of certificates, in seconds. Default: 90 days. */
   readonly lifetimeS?: number
+  /**
+   * The lifetime in seconds of each profile to offer instead of `lifetimeS`. If an order names no
+   * profile, `pebble` picks one at random.
+   */
+  readonly profiles?: Readonly<Record<string, number>>
   /** Accepts every challenge without validating it. */
   readonly trustsAll?: boolean
   /** Always reuses a valid authorization, as Let's Encrypt does. */
@@ -38,6 +43,8 @@ export class TestAuthority implements AsyncDisposable {
   readonly recordsUrl: string
   /** The paths of all requests that `pebble` has accepted. */
   readonly paths: string[] = []
+  /** The payloads of all requests for a new order, including those that `pebble` has refused. */
+  readonly orderRequests: { readonly replaces?: string; readonly profile?: string }[] = []
   /**
    * A hook that can respond to a request in place of `pebble`. It returns true if it handled the
    * request.
@@ -81,6 +88,22 @@ export class TestAuthority implements AsyncDisposable {
     return await text(response as IncomingMessage)
   }
 
+  /** Sets the renewal window that `pebble` suggests for the first certificate in `pem`. */
+  async suggestWindow(pem: string, start: Date, end: Date): Promise<void> {
+    const url = `https://${this.#ip}:${PORTS.management}/set-renewal-info/`
+    const [certificate] = /-----BEGIN CERT.*?END CERTIFICATE-----/s.exec(pem) ?? []
+    const info = JSON.stringify({ suggestedWindow: { start, end } })
+    const sent = request(url, {
+      method: 'POST',
+      headers: { 'user-agent': 'test' },
+      ca: readFileSync(this.settings.ca),
+    })
+    sent.end(JSON.stringify({ Certificate: certificate, ARIResponse: info }))
+    const [response] = (await once(sent, 'response')) as [IncomingMessage]
+    const body = await text(response)
+    if (response.statusCode !== 200) throw new Error(`pebble refused the renewal window: ${body}`)
+  }
+
   /**
    * Makes the domain of Let's Encrypt resolve to this authority in the tier's DNS.
    * @returns An `acme` section that uses that domain.
@@ -109,9 +132,12 @@ export class TestAuthority implements AsyncDisposable {
 
   async #start({
     lifetimeS = 90 * 86_400,
+    profiles = { default: lifetimeS },
     trustsAll = false,
     remembers,
   }: AuthorityOptions): Promise<void> {
+    if (!existsSync(PEBBLE))
+      throw new Error('Pebble is missing: install Go, and run sh scripts/pebble.sh')
     const tier = this.#tier
     const at = (port: number) => `${this.#ip}:${port}`
     const certificate = this.settings.ca
@@ -145,7 +171,10 @@ export class TestAuthority implements AsyncDisposable {
       privateKey,
       httpPort: 80,
       tlsPort: 443,
-      certificateValidityPeriod: lifetimeS,
+      keyAlgorithm: 'ecdsa',
+      profiles: Object.fromEntries(
+        Object.entries(profiles).map(([name, validityPeriod]) => [name, { validityPeriod }]),
+      ),
     }
     writeFileSync(this.#path('pebble.json'), JSON.stringify({ pebble }))
     tier.run('dns', [
@@ -166,11 +195,7 @@ export class TestAuthority implements AsyncDisposable {
       PEBBLE_VA_ALWAYS_VALID: trustsAll ? '1' : '0',
       PEBBLE_AUTHZREUSE: remembers ? '100' : '50',
     }
-    tier.run(
-      'pebble',
-      [programPath('pebble'), '-config', this.#path('pebble.json'), '-dnsserver', at(PORTS.dns)],
-      env,
-    )
+    tier.run('pebble', [PEBBLE, '-config', this.#path('pebble.json'), '-dnsserver', at(PORTS.dns)], env)
     const tls = { cert: readFileSync(certificate), key: readFileSync(privateKey) }
     this.#proxy = createServer(tls, (incoming, response) => this.#forward(incoming, response))
     await once(this.#proxy.listen(PORTS.proxy, this.#ip), 'listening')
@@ -200,8 +225,18 @@ export class TestAuthority implements AsyncDisposable {
       if (status < 400) await this.beforeResponse?.(path)
       answer.pipe(response.writeHead(status, answer.headers))
     }
+    if (path === '/order-plz') this.#recordOrderRequest(incoming)
     const outgoing = request(options, answer => void pass(answer))
     incoming.pipe(outgoing).on('error', () => response.destroy())
+  }
+
+  #recordOrderRequest(incoming: IncomingMessage): void {
+    const chunks: Buffer[] = []
+    incoming.on('data', (chunk: Buffer) => chunks.push(chunk))
+    incoming.on('end', () => {
+      const { payload } = JSON.parse(Buffer.concat(chunks).toString()) as { payload: string }
+      this.orderRequests.push(JSON.parse(Buffer.from(payload, 'base64url').toString()))
+    })
   }
 
   #path(name: string): string {

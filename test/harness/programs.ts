@@ -22,6 +22,9 @@ export const TINY_APP = join(ROOT, 'test/harness/tiny-app.pl')
 /** The directory that scripts/runtimes.mjs downloads to. */
 export const RUNTIMES = join(ROOT, 'node_modules/.cache/runtimes')
 
+/** The certificate authority that scripts/pebble.sh builds. */
+export const PEBBLE = join(ROOT, 'node_modules/.cache/pebble/pebble')
+
 /**
  * Returns the path of a program from a Debian package.
  * @throws If the program is missing, with instructions for installing it.

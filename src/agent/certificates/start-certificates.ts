@@ -1,11 +1,12 @@
 /** Connects the `acme` module to the cluster. */
 import { CertificateFiles, Certificates, type HaproxyTexts } from '../../balancer/acme/index.ts'
-import { componentLog, type Deps, runHook, type Scope } from '../../base/tools/index.ts'
+import { componentLog, type Deps, runHook, type Scope, shell } from '../../base/tools/index.ts'
 import type { Balancer, BalancerSettings } from '../../balancer/haproxy/index.ts'
 import type { EventLog } from '../../base/event-log/index.ts'
 import type { Serf } from '../../gossip/serf/index.ts'
 import type { Supervisor } from '../../host/supervisor/index.ts'
 import type { AgentConfig } from '../../config/index.ts'
+import { type Handlers, NotFoundError } from '../../cluster/api/index.ts'
 import { tryJoinDuringStartup } from '../../cluster/node/index.ts'
 import { listOtherBalancers } from '../../cluster/tags/index.ts'
 import type { PeerRequests } from '../../cluster/peers/index.ts'
@@ -101,6 +102,28 @@ export function startCertificateRenewal(
   // missing or out of date.
   scope.defer(supervisor.onChange(({ owner }) => owner === 'balancer' && certificates.wake()))
   scope.run(signal => certificates.run(updateHaproxy, signal))
+}
+
+/** Returns the handler for `muster renew`. */
+export function createRenewHandler(
+  certificates: Certificates,
+  { eventLog, serf }: Pick<CertificatesDeps, 'eventLog' | 'serf'>,
+): Pick<Handlers, 'POST /internal/renew'> {
+  return {
+    'POST /internal/renew': ({ domain, user }) => {
+      if (!certificates.requestRenewal(domain))
+        throw new NotFoundError(
+          `${serf.local().name} does not manage a certificate for ${domain}, so nothing was ordered. To list its certificates, run muster status on that host`,
+        )
+      eventLog.append({
+        kind: 'command',
+        actor: user,
+        command: shell`renew ${domain}`,
+        outcome: 'done',
+      })
+      return {}
+    },
+  }
 }
 
 function isOnlyAliveMember(serf: Serf): boolean {

@@ -9,7 +9,11 @@ import { assertBalancerCanStart, loadTemplateText } from '../balancer/balancer-c
 import { type BalancerWiring, startBalancing } from '../balancer/balancer-wiring.ts'
 import { StickTables } from '../balancer/stick-tables.ts'
 import { certificateAlerts, describeCertificates } from '../certificates/report.ts'
-import { startCertificateRenewal, startCertificates } from '../certificates/start-certificates.ts'
+import {
+  createRenewHandler,
+  startCertificateRenewal,
+  startCertificates,
+} from '../certificates/start-certificates.ts'
 import type { Dashboard } from '../dashboard.ts'
 import type { HostContext, NodeContext } from './context.ts'
 
@@ -70,6 +74,7 @@ export async function startBalancer(
   components.add({
     api: {
       ...dashboard.handlers(serf, balancing),
+      ...(certificates && createRenewHandler(certificates, node)),
       'POST /internal/certificates': ({ body }, { ip = '?' }) =>
         certificates?.shareStateWithBalancer(ip, body.known) ?? {},
     },

@@ -1,4 +1,5 @@
 import { createPrivateKey, X509Certificate } from 'node:crypto'
+import { readRenewalId } from './renewal-id.ts'
 
 /** A certificate for one host name. Times are in milliseconds since the Unix epoch. */
 export interface Certificate {
@@ -12,8 +13,13 @@ export interface Certificate {
   readonly fingerprint: string
   readonly startsAtMs: number
   readonly endsAtMs: number
+  /** When to renew, unless the certificate authority suggests a time (see `RenewalSchedule`). */
   readonly renewAtMs: number
+  /** Identifies the certificate in requests for renewal information, and in the order that replaces it. */
+  readonly renewalId: string | undefined
 }
+
+const SHORT_LIFETIME_MS = 10 * 86_400_000
 
 /** The maximum size of a certificate's PEM file. HAProxy's socket doesn't accept a larger file. */
 export const PEM_BYTES_MAX = 16_000
@@ -39,12 +45,29 @@ export function readCertificate(host: string, pem: string): Certificate | undefi
   const startsAtMs = Date.parse(leaf.validFrom)
   const endsAtMs = Date.parse(leaf.validTo)
   if (!(startsAtMs < endsAtMs)) return undefined
-  // Renew after 60 % to 67 % of the lifetime, because Let's Encrypt recommends two thirds with some
-  // jitter. The jitter is derived from the fingerprint, so that all load balancers compute the same
-  // time.
-  const jitter = Number.parseInt(leaf.fingerprint256.slice(0, 5).replace(':', ''), 16) / 0xffff
-  const renewAtMs = Math.round(startsAtMs + (endsAtMs - startsAtMs) * (2 / 3 - jitter / 15))
-  return { pem, authority, fingerprint: leaf.fingerprint256, startsAtMs, endsAtMs, renewAtMs }
+  const fingerprint = leaf.fingerprint256
+  // Let's Encrypt's integration guide recommends renewing after two thirds of the lifetime, or after
+  // half of a short one. The jitter makes that up to a tenth earlier.
+  const validMs = endsAtMs - startsAtMs
+  const share = validMs < SHORT_LIFETIME_MS ? 1 / 2 : 2 / 3
+  const renewAtMs = Math.round(startsAtMs + validMs * share * (1 - deriveJitter(fingerprint) / 10))
+  return {
+    pem,
+    authority,
+    fingerprint,
+    startsAtMs,
+    endsAtMs,
+    renewAtMs,
+    renewalId: readRenewalId(leaf),
+  }
+}
+
+/**
+ * Returns a number from 0 to 1 that differs between certificates, but is the same on all load
+ * balancers, so that they agree on the renewal time.
+ */
+export function deriveJitter(fingerprint: string): number {
+  return Number.parseInt(fingerprint.slice(0, 5).replace(':', ''), 16) / 0xffff
 }
 
 /**

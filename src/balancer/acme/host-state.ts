@@ -4,7 +4,8 @@ import {
   lifetimeMs,
   readCertificate,
 } from './certificate.ts'
-import type { OrderError, OrderProblem, SelfCheck } from './problem.ts'
+import type { OrderError, OrderProblem, ReportedProblem, SelfCheck } from './problem.ts'
+import { RenewalSchedule } from './renewal.ts'
 import type { OrderAttempt, SharedHost } from './shared-state.ts'
 
 const SECOND = 1_000
@@ -53,14 +54,15 @@ export class HostState {
   readonly host: string
   /** The configured `acme.directory`, followed by `#` and a short ID of the account. */
   authority: string
-  /** The newest certificate. */
-  certificate: Certificate | undefined
   /**
    * The certificate that HAProxy serves now. It differs from `certificate` until HAProxy has loaded the
    * newest one.
    */
   active: Certificate | undefined
   readonly #addedAtMs: number
+  #renewal: RenewalSchedule | undefined
+  /** True if an operator ran `muster renew` since the newest certificate arrived. */
+  #isRenewalRequested = false
   /** True if an operator ran `muster apply` since the last attempt. */
   #isRetryRequested = false
   #attempt: OrderAttempt | undefined
@@ -78,9 +80,27 @@ export class HostState {
     this.#addedAtMs = nowMs
     this.host = host
     this.authority = authority
-    this.certificate = certificate
+    this.#renewal = certificate && new RenewalSchedule(certificate)
     this.active = certificate
     this.#attempt = attempt
+  }
+
+  /** The newest certificate. */
+  get certificate(): Certificate | undefined {
+    return this.#renewal?.certificate
+  }
+
+  /**
+   * The renewal schedule of the newest certificate. Undefined if there is no certificate from the
+   * configured authority, or if an operator has asked for a new one.
+   */
+  get renewal(): RenewalSchedule | undefined {
+    const isScheduled = this.certificate?.authority === this.authority && !this.#isRequested
+    return isScheduled ? this.#renewal : undefined
+  }
+
+  get #isRequested(): boolean {
+    return this.#isRenewalRequested || this.attempt?.isRequested === true
   }
 
   /**
@@ -134,15 +154,15 @@ export class HostState {
 
   /**
    * Returns true if the domain needs a new certificate, because it has none from the configured
-   * authority or it is time to renew.
+   * authority, an operator has asked for one, or it is time to renew.
    */
   needsNewCertificate(nowMs: number): boolean {
-    const { certificate } = this
-    if (certificate?.authority !== this.authority) return true
+    const { renewal } = this
+    if (renewal === undefined) return true
     // If the certificate only becomes valid more than a day from now, this host's clock is far behind
     // and would miss the renewal, so treat the certificate as due. Before ordering, Muster checks the
     // time against the certificate authority's clock.
-    return nowMs >= certificate.renewAtMs || nowMs < certificate.startsAtMs - DAY
+    return nowMs >= renewal.renewAtMs || nowMs < renewal.certificate.startsAtMs - DAY
   }
 
   /**
@@ -177,6 +197,7 @@ export class HostState {
     if (this.#attempt !== undefined) this.#attempt.atMs = Math.min(this.#attempt.atMs, nowMs)
     if ((this.#selfCheckFailsSinceMs ?? 0) > nowMs) this.#selfCheckFailsSinceMs = nowMs
     if ((this.selfCheckAtMs ?? 0) > nowMs) this.#selfCheck = undefined
+    this.#renewal?.clampFutureTimes(nowMs)
   }
 
   recordSelfCheck(result: SelfCheck, nowMs: number): void {
@@ -191,6 +212,12 @@ export class HostState {
   requestRetry(): void {
     this.#isRetryRequested = true
     this.#selfCheck = undefined
+  }
+
+  /** Makes the newest certificate due now. The rate limits and `Retry-After` still apply. */
+  requestRenewal(): void {
+    this.#isRenewalRequested = true
+    this.requestRetry()
   }
 
   /**
@@ -208,6 +235,7 @@ export class HostState {
       atMs: nowMs,
       order,
       hadFailedSelfCheck: this.#selfCheckFailsSinceMs !== undefined,
+      ...(this.#isRequested && { isRequested: true }),
     }
     return this.#attempt
   }
@@ -217,8 +245,10 @@ export class HostState {
     this.#attempt = { ...attempt, order, problem, retryAfterMs, atMs: nowMs }
   }
 
-  recordSuccess(certificate: Certificate): void {
-    this.certificate = certificate
+  /** Records a certificate that this load balancer has ordered or copied. */
+  recordCertificate(certificate: Certificate, nowMs: number): void {
+    this.#renewal = new RenewalSchedule(certificate, nowMs)
+    this.#isRenewalRequested = false
     this.#selfCheck = undefined
     this.#selfCheckFailsSinceMs = undefined
   }
@@ -240,20 +270,17 @@ export class HostState {
     return attempt.atMs + Math.max(pauseMs, Math.min(attempt.retryAfterMs ?? 0, RETRY_AFTER_MS_MAX))
   }
 
-  /**
-   * Returns the problem that made the order fail or is delaying it, if any. `by` names the load
-   * balancer that had the problem.
-   */
-  problem(node: string): (OrderProblem & { readonly by: string }) | undefined {
+  /** Returns the problem that made the order fail or is delaying it, if any. */
+  problem(node: string): ReportedProblem | undefined {
     if (this.#selfCheck === undefined) return undefined // wait until the next pass has run the self-check
     const { problem, by = node } = this.attempt ?? {}
     // The self-check's error explains a failed challenge better than the certificate authority's error
     // does.
     const prefersSelfCheck = problem === undefined || isFailedChallenge(problem)
-    const { problem: selfCheckProblem, ip } = this.#selfCheck
+    const { problem: selfCheckProblem, ip, silent } = this.#selfCheck
     return prefersSelfCheck && selfCheckProblem !== undefined
       ? { ...selfCheckProblem, by: node }
-      : problem && { ...problem, ip, by }
+      : problem && { ...problem, ip, silent, by }
   }
 
   #computeBackoffMs({ count, problem, hadFailedSelfCheck }: OrderAttempt): number {

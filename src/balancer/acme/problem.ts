@@ -38,7 +38,12 @@ export type OrderProblem = z.output<typeof problemSchema>
 export interface SelfCheck {
   readonly problem?: OrderProblem | undefined
   readonly ip?: string | undefined
+  /** The addresses that didn't respond at all. */
+  readonly silent?: readonly string[] | undefined
 }
+
+/** A problem as it is reported. `by` names the load balancer that had the problem. */
+export type ReportedProblem = OrderProblem & Pick<SelfCheck, 'silent'> & { readonly by: string }
 
 /**
  * Creates a problem, shortening `detail` to a single line of limited length because a certificate
@@ -54,6 +59,8 @@ export class OrderError extends MusterError {
   readonly problem: OrderProblem
   /** The delay that the certificate authority requires before the next attempt. */
   readonly retryAfterMs: number | undefined
+  /** The HTTP status with which the certificate authority rejected a request. */
+  readonly status: number | undefined
   /** Which other orders also have to wait for `retryAfterMs`. */
   scope: PauseScope | undefined
 
@@ -62,6 +69,7 @@ export class OrderError extends MusterError {
     detail: string,
     options: {
       readonly retryAfterMs?: number | undefined
+      readonly status?: number
       readonly scope?: PauseScope | undefined
       readonly cause?: unknown
     } = {},
@@ -69,6 +77,7 @@ export class OrderError extends MusterError {
     super(detail, options)
     this.problem = makeProblem(code, detail)
     this.retryAfterMs = options.retryAfterMs
+    this.status = options.status
     this.scope = options.scope
   }
 }

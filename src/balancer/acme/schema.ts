@@ -1,5 +1,5 @@
 /** The `acme` section of `muster.yaml`. */
-import type * as z from 'zod'
+import * as z from 'zod'
 import { command, line, path, section } from '../../base/tools/schema.ts'
 
 export const acme = section({
@@ -10,7 +10,21 @@ export const acme = section({
   email: line
     .regex(/^[^\s@]+@[^\s@]+$/, 'must be an email address such as ops@example.org')
     .optional()
-    .describe('An email address for notices from the certificate authority.'),
+    .describe(
+      "The contact address of the account at the certificate authority. Let's Encrypt sends no warning before a certificate expires, so use `notify` to hear about a failing renewal.",
+    ),
+  key_type: z
+    .enum(['p256', 'p384'], 'must be p256 or p384')
+    .default('p256')
+    .describe(
+      "The ECDSA curve of the private keys of new certificates. Let's Encrypt recommends `p384`, but it makes each new TLS connection cost more CPU time.",
+    ),
+  profile: line
+    .regex(/^[!-~]{1,100}$/, 'must be the name of a profile, such as shortlived')
+    .optional()
+    .describe(
+      "The certificate profile to order, such as Let's Encrypt's `tlsserver` or `shortlived`. By default, the certificate authority chooses.",
+    ),
   ca: path
     .optional()
     .describe(

@@ -118,7 +118,7 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`HAProxy does not use the certificate ${name}, because no bind line in the template contains acme.crt (see the HTTPS guide in Muster's manual)`,
   'certificate-own': 'replace the file with a renewed certificate, then run muster apply',
   'acme-no-address': ({ name, detail, retryInMs }) =>
-    say`${name} does not resolve to an address (${detail}). Add a DNS record for each load balancer${nextAttemptText(retryInMs)}`,
+    say`${name} does not resolve to an address (${detail}). Add a DNS record that points to a load balancer${nextAttemptText(retryInMs)}`,
   'acme-no-response': ({ name, ip, detail, retryInMs }) =>
     say`${name} resolves to ${ip}, but none of this cluster's load balancers answers there on port 80 (${detail}). Check DNS and the firewall${nextAttemptText(retryInMs)}`,
   'acme-wrong-response': ({ name, ip, detail, retryInMs }) =>
@@ -129,8 +129,10 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`the certificate authority refused the order: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-challenge': ({ detail, retryInMs }) =>
     say`the certificate authority could not validate the domain: ${detail}${nextAttemptText(retryInMs)}`,
-  'acme-blocked': ({ name, ip, detail, retryInMs }) =>
-    say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`,
+  'acme-blocked': ({ name, ip, silent = [], detail, retryInMs }) =>
+    silent.length > 0
+      ? say`${name} also resolves to ${silent}, where no load balancer answers on port 80, and the certificate authority does not try every address. Start the load balancer there or open its port 80, or else remove the DNS record. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`
+      : say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-bad-response': ({ detail, retryInMs }) =>
     say`the certificate authority sent an unusable response: ${detail}. Check acme.directory${nextAttemptText(retryInMs)}`,
   'acme-ca-file': ({ by, detail, retryInMs }) =>

@@ -24,6 +24,8 @@ export const attemptSchema = z.object({
   atMs: z.number(),
   /** True if the self-check had failed before this attempt. */
   hadFailedSelfCheck: z.boolean(),
+  /** True if an operator asked for the renewal, so that it continues although it isn't due. */
+  isRequested: z.boolean().optional(),
   /**
    * The order's URL at the certificate authority, and the private key for its certificate. The next
    * attempt resumes this order.

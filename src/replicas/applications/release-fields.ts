@@ -83,7 +83,7 @@ export const SECTION_FIELDS = group('notify notify_secrets', {
       failover: group('interface router_id interval drain hook env public_ips'),
     },
   ),
-  acme: group('directory email ca dns_hook'),
+  acme: group('directory email key_type profile ca dns_hook'),
   providers: group('', {
     consul: group(`address token_file ${TLS_CLIENT}`),
     nomad: group(`address token_file ${TLS_CLIENT}`),

@@ -30,6 +30,7 @@ const cluster = { encrypt: randomBytes(32).toString('base64') }
 const service = 'web'
 const server = 'web-2'
 const user = 'anna'
+const domain = 'shop.example.test'
 
 const schemas = new Map<string, z.ZodType>()
 for (const [endpoint, route] of Object.entries(ALL_ROUTES))
@@ -72,12 +73,17 @@ async function standUp(tier: Tier) {
   const pem = join(tier.directory, 'site.pem')
   const newKey = ['-newkey', 'ec', '-pkeyopt', 'ec_paramgen_curve:P-256', '-nodes', '-keyout', pem]
   await tier.exec('openssl', 'req', '-x509', ...newKey, '-out', pem, '-subj', '/CN=example.test')
-  const http = { bind: `${ip}:8080`, pool: 'web', tls: { bind: `${ip}:8443`, certificates: [pem] } }
+  const http = {
+    bind: `${ip}:8080`,
+    pool: 'web',
+    tls: { bind: `${ip}:8443`, certificates: [pem], hosts: [domain] },
+  }
+  const acme = { directory: 'https://127.0.0.1:9/directory' }
   const keys = { ...cluster, balancer_key: BALANCER_KEY.toString('base64') }
   const log = { ship: { file: join(tier.directory, 'all.json'), syslog: 'tcp://127.0.0.1:9' } }
   const lb = tier.balancer(
     keys,
-    { api: { listen: ip, traefik: true }, log, notify: 'true' },
+    { api: { listen: ip, traefik: true }, log, notify: 'true', acme },
     LONG_TIMEOUT_CHECK,
     {
       frontends: { http },
@@ -305,6 +311,7 @@ test('real agents respond to every request with exactly the fields that its sche
   await deployApplication(lb)
   await useBackups(lb, tier.ip(1))
   await ask(lb, 'POST /internal/firewall')
+  await ask(lb, 'POST /internal/renew', { domain, user })
   await ask(web, 'GET /internal/service-context', { service })
   await configure(lb)
   await scale(lb)

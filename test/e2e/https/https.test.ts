@@ -245,6 +245,50 @@ async function startSite(
   return balancer
 }
 
+test("a certificate is renewed early when the authority's renewal information says so, and with muster renew (C8)", async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier)
+  const root = await authority.root()
+  const stopped = await startSite(tier, authority)
+  const first = await served(tier.ip(1), root)
+  const untilReplaced = (serial: string) =>
+    eventually(
+      () => served(tier.ip(1), root),
+      found => found !== serial,
+    )
+
+  // Restart the agent, because it would otherwise only ask the authority again in six hours.
+  const pem = readFileSync(join(stopped.directory, `s/certificates/${NAME}.pem`), 'utf8')
+  await authority.suggestWindow(pem, new Date(Date.now() - 7_200_000), new Date(Date.now() - 3_600_000))
+  await tier.ask(stopped, 'handover')
+  const balancer = startBalancer(tier, authority, 1)
+  const second = await untilReplaced(first)
+
+  expect(await tier.ask(balancer, 'renew', NAME.toUpperCase())).toContain(`${NAME} is valid until`)
+  expect(await served(tier.ip(1), root)).not.toBe(second)
+  expect(authority.orders).toBe(3)
+  expect(await tier.ask(balancer, 'history')).toContain(`renew ${NAME}`)
+  await expect(tier.ask(balancer, 'renew', 'other.test')).rejects.toThrow(
+    'does not manage a certificate for other.test',
+  )
+
+  authority.answer = ({ url }, response) =>
+    url === '/order-plz' &&
+    Boolean(response.writeHead(429, { 'retry-after': '3600' }).end('{"detail": "too many"}'))
+  await expect(tier.ask(balancer, 'renew', NAME)).rejects.toThrow(/too many.*keeps trying/s)
+})
+
+test('muster why names the address that does not answer, instead of blaming the healthy one (C9)', async () => {
+  await using tier = await Tier.open()
+  await using authority = await TestAuthority.start(tier)
+  await authority.point(NAME, [9, 1]) // Pebble only tries the first address
+  const balancer = startBalancer(tier, authority, 1)
+  await untilProblem(balancer, 'acme-blocked')
+  const why = await tier.ask(balancer, 'why', NAME).catch(String)
+  expect(why).toContain(`also resolves to ${tier.ip(9)}, where no load balancer answers`)
+  expect(why).not.toContain(`cannot connect to port 80 of ${tier.ip(1)}`)
+})
+
 test('muster apply replaces a certificate if acme.directory has changed', {
   tags: 'slow',
 }, async () => {

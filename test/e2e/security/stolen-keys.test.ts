@@ -13,6 +13,7 @@ import { LONG_TIMEOUT_CHECK, Tier, type TierAgent, untilReady } from '../../harn
 import { eventually } from '../../harness/wait.ts'
 import { deriveAcmeAccount } from '../../../src/balancer/acme/acme-account.ts'
 import { orderCertificate } from '../../../src/balancer/acme/drivers/order.ts'
+import { acme } from '../../../src/balancer/acme/schema.ts'
 import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { systemClock } from '../../../src/base/tools/index.ts'
 import { askPeer } from '../../support/ask-peer.ts'
@@ -51,9 +52,14 @@ async function servedKey(tier: Tier, authority: TestAuthority): Promise<string |
  * from `key`.
  */
 function orderWith(key: string, { settings }: TestAuthority) {
-  const request = { host: NAME, settings, account: deriveAcmeAccount(key), replaces: undefined }
+  const request = {
+    host: NAME,
+    settings: acme.parse(settings),
+    account: deriveAcmeAccount(key),
+    replaces: undefined,
+  }
   const deps = { clock: systemClock, runCommand: () => Promise.resolve(undefined) }
-  const order = { ...request, earlier: undefined, onOrder: () => Promise.resolve() }
+  const order = { ...request, dueAtMs: undefined, earlier: undefined, onOrder: () => Promise.resolve() }
   return orderCertificate(order, deps, new AbortController().signal)
 }
 

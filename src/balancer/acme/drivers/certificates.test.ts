@@ -3,23 +3,27 @@
  * wildcard, which is validated through DNS, so the tests don't need HAProxy.
  */
 // @module-tag system
+import { createPrivateKey } from 'node:crypto'
 import { readFileSync, writeFileSync } from 'node:fs'
 import type { ServerResponse } from 'node:http'
 import { join } from 'node:path'
 import { afterAll, afterEach, beforeAll, expect, test } from 'vitest'
 import { TestAuthority } from '../../../../test/harness/authority.ts'
 import { Tier } from '../../../../test/harness/tier.ts'
-import { eventually } from '../../../../test/harness/wait.ts'
+import { eventually, until } from '../../../../test/harness/wait.ts'
 import { Scope, silentLog, systemClock, systemRandom } from '../../../base/tools/index.ts'
 import { deriveAcmeAccount } from '../acme-account.ts'
-import { formatCertificatePem } from '../certificate.ts'
+import { formatCertificatePem, lifetimeMs, readCertificate } from '../certificate.ts'
 import { OrderError } from '../problem.ts'
+import { acme, type AcmeSettings } from '../schema.ts'
 import type { OrderAttempt } from '../shared-state.ts'
 import { Certificates } from './certificates.ts'
 import { CertificateFiles } from './certificate-files.ts'
 import { orderCertificate } from './order.ts'
+import { RenewalInfoReader } from './renewal-info.ts'
 
 const HOST = '*.example.test'
+const HOUR_MS = 3_600_000
 const DAY_MS = 86_400_000
 const KEY = new Uint8Array(32)
 
@@ -36,7 +40,8 @@ beforeAll(async () => {
 })
 afterEach(async () => {
   await scope.move()[Symbol.asyncDispose]()
-  Object.assign(authority, { response: undefined, beforeResponse: undefined })
+  Object.assign(authority, { answer: undefined, beforeResponse: undefined })
+  authority.orderRequests.length = 0
   authority.paths.length = 0
 })
 afterAll(async () => {
@@ -44,7 +49,8 @@ afterAll(async () => {
   await tier[Symbol.asyncDispose]()
 })
 
-const settings = () => ({ ...authority.settings, dns_hook: 'true' })
+const settings = (more: object = {}): AcmeSettings =>
+  acme.parse({ ...authority.settings, dns_hook: 'true', ...more })
 
 /** @param askOthers returns the responses of the other load balancers */
 async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = () => []) {
@@ -89,7 +95,23 @@ async function startBalancer(askOthers: () => unknown[] | Promise<unknown[]> = (
       () => status()?.problem,
       found => found?.code === code,
     )
+  const untilReplaced = (old: { fingerprint: string } | undefined) =>
+    eventually(
+      () => status()?.certificate,
+      found => found?.fingerprint !== old?.fingerprint,
+    )
+  const skip = (ms: number) => {
+    wall.offsetMs += ms
+    certificates.wake()
+  }
+  const pem = () => certificates.sharedState().hosts[0]?.pem ?? ''
+  const untilWindow = () =>
+    until(() => status()?.certificate?.renewAtMs !== readCertificate(HOST, pem())?.renewAtMs)
   return {
+    pem,
+    untilWindow,
+    skip,
+    untilReplaced,
     certificates,
     history,
     path: files.pemPath(HOST),
@@ -131,6 +153,157 @@ test.for([365, -365])(
     expect(authority.orders).toBe(1)
   },
 )
+
+const isRenewalInfo = (path = '') => path.includes('/renewalInfo/')
+const listRenewalInfoRequests = () => authority.paths.filter(isRenewalInfo)
+const inDays = (days: number) => new Date(Date.now() + days * DAY_MS)
+
+test('two load balancers renew a certificate early, with one order, when the authority tells them to (C8)', async () => {
+  const both: Certificates[] = []
+  const first = await startBalancer(() => both.slice(1).map(other => other.sharedState()))
+  const old = await first.untilCertificate()
+  const second = await startBalancer(() => [first.certificates.sharedState()])
+  both.push(first.certificates, second.certificates)
+  for (const { untilWindow } of [first, second]) await untilWindow()
+  await until(() => Date.now() > (old?.startsAtMs ?? 0) + 1_000) // certificates are dated in seconds
+
+  await authority.suggestWindow(first.pem(), inDays(-2), inDays(-1))
+  for (const { skip } of [first, second]) skip(7 * HOUR_MS) // Pebble's Retry-After is 6 hours
+  const renewed = await first.untilReplaced(old)
+  expect((await second.untilReplaced(old))?.fingerprint).toBe(renewed?.fingerprint)
+  expect(authority.orders).toBe(2)
+  expect(authority.orderRequests.map(({ replaces }) => replaces)).toContain(old?.renewalId ?? 'an ID')
+})
+
+test("the status shows a renewal time inside the authority's window, and nothing is ordered before then (C8)", async () => {
+  const { pem, skip, status, untilCertificate, untilWindow } = await startBalancer()
+  await untilCertificate()
+  await untilWindow()
+  const start = inDays(10)
+  const end = inDays(11)
+  await authority.suggestWindow(pem(), start, end)
+  skip(7 * HOUR_MS)
+  await until(() => (status()?.certificate?.renewAtMs ?? Infinity) <= end.getTime())
+  expect(status()?.certificate?.renewAtMs).toBeGreaterThanOrEqual(start.getTime())
+  expect([status()?.isPending, authority.orders, listRenewalInfoRequests().length]).toEqual([
+    false,
+    1,
+    2,
+  ])
+})
+
+const WINDOW = { start: '2030-01-02T04:00:00Z', end: '2030-01-03t06:00:00.5+02:00' }
+
+test.for<[string, number, unknown, object]>([
+  [
+    'a window',
+    200,
+    { suggestedWindow: WINDOW },
+    {
+      window: { startMs: Date.UTC(2030, 0, 2, 4), endMs: Date.UTC(2030, 0, 3, 4) + 500 },
+      retryAfterMs: 120_000,
+    },
+  ],
+  [
+    'an empty window',
+    200,
+    { suggestedWindow: { ...WINDOW, end: WINDOW.start } },
+    { isTemporary: false },
+  ],
+  [
+    'a window without dates',
+    200,
+    { suggestedWindow: { start: '1', end: '2' } },
+    { isTemporary: false },
+  ],
+  ['an unknown certificate', 404, {}, { isTemporary: false, retryAfterMs: undefined }],
+  ['an outage', 503, {}, { isTemporary: true, retryAfterMs: 120_000 }],
+])('renewal information that reports %s is understood (C8)', async ([, status, body, expected]) => {
+  authority.answer = ({ url }, response) =>
+    isRenewalInfo(url) &&
+    Boolean(response.writeHead(status, { 'retry-after': '120' }).end(JSON.stringify(body)))
+  expect(await new RenewalInfoReader(settings(), systemClock, NEVER).check('a.b')).toMatchObject(
+    expected,
+  )
+})
+
+test('an authority without renewal information is not sent `replaces` (C8)', async () => {
+  const replaces = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
+  const at = (path: string) => new URL(path, authority.settings.directory)
+  const directory = {
+    newNonce: at('/nonce-plz'),
+    newAccount: at('/sign-me-up'),
+    newOrder: at('/order-plz'),
+  }
+  authority.answer = ({ url }, response) =>
+    url === '/dir' && Boolean(response.end(JSON.stringify(directory)))
+  const reader = new RenewalInfoReader(settings(), systemClock, NEVER)
+  expect(await reader.check('a.b')).toEqual({ kind: 'unsupported' })
+  await orderCertificate({ ...requestFor(HOST), replaces }, ORDER_DEPS, NEVER)
+  expect(authority.orderRequests.filter(request => 'replaces' in request)).toEqual([])
+})
+
+test('an order is placed without `replaces` if the authority refuses that field (C8)', async () => {
+  const replaces = await orderCertificate(requestFor(HOST), ORDER_DEPS, NEVER)
+  const renewal = { ...requestFor(HOST), replaces }
+  await orderCertificate(renewal, ORDER_DEPS, NEVER)
+  // The certificate has now been replaced, which Pebble refuses with status 409.
+  authority.orderRequests.length = 0
+  await orderCertificate(renewal, ORDER_DEPS, NEVER)
+  const sent = new Set(authority.orderRequests.map(request => request.replaces))
+  expect([...sent]).toEqual([replaces.renewalId, undefined])
+  // Pebble answers with status 500 if it doesn't know the certificate.
+  const unknown = { ...replaces, renewalId: replaces.renewalId?.replace(/\..*/, '.AQ') }
+  await orderCertificate({ ...renewal, replaces: unknown }, ORDER_DEPS, NEVER)
+  expect(authority.orders).toBe(4)
+})
+
+test('an operator renews a certificate now, and another load balancer takes over if the order fails (C8)', async () => {
+  const first = await startBalancer()
+  const old = await first.untilCertificate()
+  await until(() => Date.now() > (old?.startsAtMs ?? 0) + 1_000)
+  authority.answer = ({ url }, response) =>
+    url === '/order-plz' && Boolean(response.writeHead(403).end())
+  expect(first.certificates.requestRenewal('other.test')).toBe(false)
+  expect(first.certificates.requestRenewal(HOST)).toBe(true)
+  await first.untilProblem('acme-refused')
+  await scope.move()[Symbol.asyncDispose]()
+  authority.answer = undefined
+
+  const second = await startBalancer(() => [first.certificates.sharedState()])
+  second.skip(HOUR_MS)
+  await second.untilReplaced(old)
+  expect([second.status()?.isPending, authority.orders]).toEqual([false, 2])
+})
+
+test('an order has the configured key type, which is P-256 by default (C11)', async () => {
+  const orderCurve = async (more: object) => {
+    const request = { ...requestFor(HOST), settings: settings(more) }
+    const { pem } = await orderCertificate(request, ORDER_DEPS, NEVER)
+    return createPrivateKey(pem).asymmetricKeyDetails?.namedCurve
+  }
+  expect(await orderCurve({})).toBe('prime256v1')
+  expect(await orderCurve({ key_type: 'p384' })).toBe('secp384r1')
+})
+
+test('an order asks for the configured profile, and a short-lived certificate is due halfway through its lifetime (C11)', async () => {
+  const profiles = { classic: 90 * 86_400, shortlived: 160 * 3_600 }
+  await using otherTier = await Tier.open()
+  await using other = await TestAuthority.start(otherTier, { trustsAll: true, profiles })
+  const order = (profile: string) =>
+    orderCertificate(
+      { ...requestFor(HOST), settings: settings({ ...other.settings, profile }) },
+      ORDER_DEPS,
+      NEVER,
+    )
+  const certificate = await order('shortlived')
+  expect(other.orderRequests.at(-1)?.profile).toBe('shortlived')
+  expect(lifetimeMs(certificate)).toBeLessThanOrEqual(160 * HOUR_MS)
+  expect(certificate.renewAtMs - certificate.startsAtMs).toBeLessThanOrEqual(80 * HOUR_MS)
+  await expect(order('short')).rejects.toThrow(
+    /does not offer the profile short.*classic and shortlived/,
+  )
+})
 
 test('a corrupted certificate file is rewritten', async () => {
   const { certificates, path, untilCertificate } = await startBalancer()
@@ -233,6 +406,7 @@ const requestFor = (host: string) => {
     settings: settings(),
     account,
     replaces: undefined,
+    dueAtMs: undefined,
     earlier: undefined,
     onOrder: () => Promise.resolve(),
   }

@@ -12,7 +12,7 @@ import {
 } from '../certificate.ts'
 import { byUrgency, HostState, isFailedChallenge } from '../host-state.ts'
 import { type CertificateCandidate, Limits, type LimitWait } from '../limits.ts'
-import { makeProblem, OrderError, type OrderProblem } from '../problem.ts'
+import { makeProblem, OrderError, type OrderProblem, type ReportedProblem } from '../problem.ts'
 import { KNOWN_CERTIFICATES_MAX } from '../routes.ts'
 import type { AcmeSettings } from '../schema.ts'
 import {
@@ -27,7 +27,7 @@ import { testHttpChallenge } from './self-check.ts'
 
 export interface CertificateStatus {
   readonly host: string
-  /** The certificate that HAProxy currently serves to clients. */
+  /** The certificate that HAProxy currently serves to clients, with its scheduled renewal time. */
   readonly certificate: Omit<Certificate, 'pem'> | undefined
   /** True if a new certificate must be ordered, or if HAProxy has not loaded the newest one yet. */
   readonly isPending: boolean
@@ -41,10 +41,7 @@ export interface CertificateStatus {
    * The reason why no newer certificate is available. `by` names the load balancer that had the
    * problem, and `retryInMs` is the time until the next order.
    */
-  readonly problem:
-    | (OrderProblem & { readonly by: string; readonly retryInMs?: number })
-    | LimitProblem
-    | undefined
+  readonly problem: (ReportedProblem & { readonly retryInMs?: number }) | LimitProblem | undefined
 }
 
 /**
@@ -178,6 +175,8 @@ export class Certificates {
   #suffixes: typeof import('tldts') | undefined
   #publicRoots: readonly X509Certificate[] | undefined
   readonly #selfChecking = new Set<HostState>()
+  /** The running round of requests for renewal information. */
+  #checkingRenewals: Promise<void> | undefined
   /** The last time that any domain got a certificate, in milliseconds since the Unix epoch. */
   #lastCertificateMs = 0
   #ordering:
@@ -253,6 +252,17 @@ export class Certificates {
     this.wake()
   }
 
+  /**
+   * Orders a new certificate for `host` soon, even if its renewal isn't due.
+   * @returns False if this load balancer doesn't manage a certificate for `host`.
+   */
+  requestRenewal(host: string): boolean {
+    if (!this.#hosts.includes(host)) return false
+    this.#states.get(host)?.requestRenewal()
+    this.#triggerPass()
+    return true
+  }
+
   /** Starts the next pass of `run` without the usual pause. That pass also repairs damaged files. */
   wake(): void {
     this.#invalidateCaches()
@@ -287,6 +297,7 @@ export class Certificates {
     }
     this.#ordering?.stop.abort()
     await this.#ordering?.done
+    await this.#checkingRenewals
   }
 
   /**
@@ -337,14 +348,15 @@ export class Certificates {
       return { name, ordering, actives: new Set(hosts.map(({ active }) => active)) }
     })
     return this.#wantedStates().map(state => {
-      const { host, active: certificate } = state
+      const { host, active, renewal } = state
+      const certificate = active && { ...active, renewAtMs: renewal?.renewAtMs ?? active.renewAtMs }
       const having = others.filter(({ actives }) => actives.has(certificate?.fingerprint))
       const balancers =
         certificate === undefined ? [] : [node, ...having.map(({ name }) => name)].sort()
       const orderedBy =
         this.#ordering?.host === host ? node : others.find(({ ordering }) => ordering === host)?.name
       const problem = orderedBy === undefined ? this.#findProblemToReport(state) : undefined
-      const isPending = state.needsNewCertificate(nowMs) || certificate !== state.certificate
+      const isPending = state.needsNewCertificate(nowMs) || active !== state.certificate
       const isNew = state.isAwaitingFirstCertificate(nowMs, this.#lastCertificateMs)
       return { host, certificate, isPending, isNew, balancers, orderedBy, problem }
     })
@@ -396,6 +408,9 @@ export class Certificates {
     const haproxyProblem = account && (await this.#loadIntoHaproxy(account, updateHaproxy))
     this.#setLocalProblem(haproxyProblem ?? diskProblem)
     if (account === undefined || diskProblem !== undefined) return
+    this.#checkingRenewals ??= this.#checkRenewalInfo(signal).finally(() => {
+      this.#checkingRenewals = undefined
+    })
     const queue = this.#wantedStates()
       .filter(state => state.needsNewCertificate(clock.wallMs()))
       .sort(byUrgency)
@@ -417,6 +432,39 @@ export class Certificates {
     this.#ordering = { ...this.#toCertificateCandidate(next), stop: new AbortController() }
     this.#ordering.done = this.#orderUnlessAnotherDoes(next, account, this.#ordering.stop.signal)
     this.#changedAtMs = clock.nowMs()
+  }
+
+  /**
+   * Asks the certificate authority for the renewal information that is out of date. The pass doesn't
+   * wait for the responses, so that a slow authority can't delay the copying of certificates.
+   */
+  async #checkRenewalInfo(signal: AbortSignal): Promise<void> {
+    const { clock, log } = this.#deps
+    const settings = this.#settings
+    const due = this.#wantedStates().filter(state => state.renewal?.needsCheck(clock.wallMs()))
+    if (due.length === 0) return
+    const reader = new (await import('./renewal-info.ts')).RenewalInfoReader(settings, clock, signal)
+    const reasons: string[] = []
+    for (const state of due) {
+      const { host, renewal } = state
+      const { renewalId, authority } = renewal?.certificate ?? {}
+      if (renewal === undefined || renewalId === undefined || authority !== settings.directory) continue
+      const check = await reader.check(renewalId)
+      if (signal.aborted) return
+      const beforeMs = renewal.renewAtMs
+      renewal.recordCheck(check, clock.wallMs())
+      if (check.kind === 'failed') reasons.push(check.reason)
+      if (check.kind !== 'window' || renewal.renewAtMs === beforeMs) continue
+      const renewAt = new Date(renewal.renewAtMs).toISOString()
+      const { explanation } = check
+      log.info({ host, renewAt, explanation }, 'the certificate authority suggested a renewal time')
+      if (state.needsNewCertificate(clock.wallMs())) this.#triggerPass()
+    }
+    if (reasons.length > 0)
+      log.warn(
+        { certificates: reasons.length, reason: reasons[0] },
+        'cannot get renewal information from the certificate authority; keeping the scheduled renewal times',
+      )
   }
 
   #toCertificateCandidate({ host, isRenewal, isLikelyToFail }: HostState): CertificateCandidate {
@@ -510,7 +558,7 @@ export class Certificates {
         'it was not signed by a known certificate authority. If you run your own, add its root certificate to acme.ca'
       return this.#recordKeyAccessOnce(from, 'copy', host, newer, refusal)
     }
-    state.certificate = newer
+    state.recordCertificate(newer, this.#deps.clock.wallMs())
     this.#lastCertificateMs = this.#deps.clock.wallMs()
     this.#deps.log.info({ host, from }, 'copied a certificate')
     this.#recordKeyAccessOnce(from, 'copy', host, newer)
@@ -711,11 +759,12 @@ export class Certificates {
         account,
         formerAccount: this.#formerAccount,
         replaces,
+        dueAtMs: state.renewal?.renewAtMs,
         earlier: attempt.order,
         onOrder,
       }
       const certificate = await orderCertificate(request, this.#deps, signal)
-      state.recordSuccess(certificate)
+      state.recordCertificate(certificate, clock.wallMs())
       this.#lastCertificateMs = clock.wallMs()
       for (const bucket of ['domain', 'name'] as const)
         limits.takeToken(bucket, applicant, clock.wallMs())
@@ -781,7 +830,7 @@ export class Certificates {
     const untilOrdersMs = this.#wantedStates()
       .map(state =>
         Math.max(
-          state.certificate?.renewAtMs ?? 0,
+          state.renewal?.renewAtMs ?? 0,
           state.nextOrderMs(node),
           this.#waits.get(state.host)?.untilMs ?? 0,
         ),

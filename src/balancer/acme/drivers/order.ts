@@ -5,11 +5,20 @@
 import { Agent } from 'node:https'
 import 'reflect-metadata' // acme-client uses @peculiar/x509, which fails to load without it
 import acme, { type Authorization, type Order } from 'acme-client'
-import { backoffMs, type Clock, messageOf, readRegularFile, sleep } from '../../../base/tools/index.ts'
+import * as z from 'zod'
+import {
+  backoffMs,
+  type Clock,
+  joinNames,
+  messageOf,
+  readRegularFile,
+  sleep,
+} from '../../../base/tools/index.ts'
 import type { AcmeAccount } from '../acme-account.ts'
 import { type Certificate, lifetimeMs, formatCertificatePem, readCertificate } from '../certificate.ts'
 import type { PauseScope } from '../limits.ts'
 import { OrderError } from '../problem.ts'
+import { parseRetryAfterMs } from '../retry-after.ts'
 import type { AcmeSettings } from '../schema.ts'
 import type { OrderAttempt } from '../shared-state.ts'
 
@@ -24,6 +33,11 @@ export interface OrderRequest {
   readonly formerAccount?: AcmeAccount | undefined
   /** The certificate that is to be replaced. */
   readonly replaces: Certificate | undefined
+  /**
+   * The scheduled renewal time of `replaces`, in milliseconds since the Unix epoch. Undefined if the
+   * order has another reason.
+   */
+  readonly dueAtMs: number | undefined
   /** The order from an earlier attempt, which is resumed if possible. */
   readonly earlier: OrderAttempt['order']
   /** Called as soon as the certificate authority has created a new order. */
@@ -66,6 +80,13 @@ const CLOCK_TOLERANCE_SHARE = 1 / 20
  */
 const AUTHORIZATIONS_MAX = 5
 const POLL_BACKOFF = { minMs: 250, maxMs: 5_000 }
+const CURVES = { p256: 'P-256', p384: 'P-384' } as const
+
+/** The optional features that a certificate authority announces in its directory. */
+const Features = z.object({
+  renewalInfo: z.string().optional(),
+  meta: z.object({ profiles: z.record(z.string(), z.unknown()).optional() }).optional(),
+})
 
 /**
  * Orders a certificate from the certificate authority. A process can only run one order at a time,
@@ -172,10 +193,10 @@ class Ordering {
    * to be due for renewal.
    */
   #assertClockIsCorrect(): void {
-    const { replaces, settings } = this.#request
-    if (replaces?.authority !== settings.directory) return
+    const { replaces, dueAtMs } = this.#request
+    if (replaces === undefined || dueAtMs === undefined) return
     const nowMs = this.#deps.authorityMs()
-    if (nowMs < replaces.renewAtMs - lifetimeMs(replaces) * CLOCK_TOLERANCE_SHARE)
+    if (nowMs < dueAtMs - lifetimeMs(replaces) * CLOCK_TOLERANCE_SHARE)
       throw new OrderError('acme-clock', new Date(nowMs).toISOString())
   }
 
@@ -189,11 +210,45 @@ class Ordering {
   }
 
   async #createOrder(): Promise<{ order: Order; key: string }> {
-    const { host, onOrder } = this.#request
-    const key = (await acme.crypto.createPrivateEcdsaKey()).toString()
-    const order = await this.#client.createOrder({ identifiers: [{ type: 'dns', value: host }] })
+    const { host, settings, onOrder } = this.#request
+    const key = (await acme.crypto.createPrivateEcdsaKey(CURVES[settings.key_type])).toString()
+    const { profile, replaces } = await this.#chooseOptionalFields()
+    const fields = { identifiers: [{ type: 'dns', value: host }], profile }
+    const replacement = { ...fields, replaces }
+    const order = await this.#client.createOrder(replacement).catch((failure: unknown) => {
+      // The authority rejects `replaces` if it has forgotten the certificate, or if an order that was
+      // lost has already replaced it. Only the second case has a standard error, so try without the
+      // field after any rejection that doesn't ask for a pause.
+      const { status, retryAfterMs } = failure instanceof OrderError ? failure : {}
+      if (replaces === undefined || status === undefined || retryAfterMs !== undefined) throw failure
+      return this.#client.createOrder(fields)
+    })
     await onOrder({ url: order.url, key })
     return { order, key }
+  }
+
+  /**
+   * Returns the order's `profile` (draft-ietf-acme-profiles) and `replaces` (RFC 9773, section 5). A
+   * client may only send them if the authority's directory announces them.
+   */
+  async #chooseOptionalFields(): Promise<{
+    profile?: string | undefined
+    replaces?: string | undefined
+  }> {
+    const { settings, replaces: old } = this.#request
+    const { directory, profile } = settings
+    const replaces = old?.authority === directory ? old.renewalId : undefined
+    if (profile === undefined && replaces === undefined) return {}
+    const { renewalInfo, meta } = Features.safeParse((await acme.axios.get(directory)).data).data ?? {}
+    const offered = Object.keys(meta?.profiles ?? {})
+    if (profile !== undefined && !offered.includes(profile)) {
+      const others = offered.length === 0 ? 'It has no profiles' : `It offers ${joinNames(offered)}`
+      throw new OrderError(
+        'acme-refused',
+        `it does not offer the profile ${profile} in acme.profile. ${others}`,
+      )
+    }
+    return { profile, replaces: renewalInfo === undefined ? undefined : replaces }
   }
 
   /**
@@ -299,6 +354,7 @@ function configureHttpClient(ca: string | undefined, clock: Clock, signal: Abort
   const limits = {
     maxContentLength: RESPONSE_BYTES_MAX,
     maxRedirects: 0,
+    validateStatus: null, // the response interceptor below handles every status
     httpsAgent: new Agent({ ca }),
   }
   let authorityMs = clock.wallMs()
@@ -325,11 +381,11 @@ function configureHttpClient(ca: string | undefined, clock: Clock, signal: Abort
       if (status < 300 || isBadNonce) return response
       const code = status < 500 ? 'acme-refused' : 'acme-unreachable'
       const pauseMs =
-        retryAfterMs(headers['retry-after'], authorityMs) ??
+        parseRetryAfterMs(headers['retry-after'], authorityMs) ??
         (status === 429 ? RATE_LIMIT_PAUSE_MS : undefined)
       const detail = readProblemDetail(data) ?? `status ${status}`
       const scope = status >= 500 ? 'all' : parseRateLimitScope(detail)
-      throw new OrderError(code, detail, { retryAfterMs: pauseMs, scope })
+      throw new OrderError(code, detail, { retryAfterMs: pauseMs, scope, status })
     },
     (failure: Error & { code?: string }) => {
       if (failure instanceof OrderError) throw failure
@@ -350,17 +406,6 @@ function configureHttpClient(ca: string | undefined, clock: Clock, signal: Abort
 function parseRateLimitScope(detail: string): PauseScope | undefined {
   if (detail.includes('#new-orders-per-account')) return 'orders'
   return detail.includes('#new-certificates-per-registered-domain') ? 'domain' : undefined
-}
-
-/**
- * Parses a `Retry-After` header, which is either a number of seconds or a date (RFC 9110, section
- * 10.2.3).
- * @returns The delay in milliseconds, or undefined if the header is invalid or not in the future.
- */
-function retryAfterMs(header: unknown, nowMs: number): number | undefined {
-  const text = String(header)
-  const ms = /^\d{1,10}$/.test(text) ? Number(text) * 1000 : Date.parse(text) - nowMs
-  return ms > 0 ? ms : undefined
 }
 
 function readProblemType(problem: unknown): unknown {

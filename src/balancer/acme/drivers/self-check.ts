@@ -10,8 +10,8 @@ const TOKEN = 'muster-self-check'
  * Tests the HTTP-01 challenge the way the certificate authority will, by requesting a test challenge
  * from port 80 on each of the addresses of `host`. Never throws.
  * @returns A result without a problem if at least one address responds correctly and none responds
- *   incorrectly. Addresses that don't respond are then ignored, because one of the load balancers may
- *   be down.
+ *   incorrectly. Addresses that don't respond are then only listed in `silent`, because this load
+ *   balancer may be the only one that can't reach them.
  */
 export async function testHttpChallenge(
   host: string,
@@ -33,7 +33,8 @@ export async function testHttpChallenge(
     const problems = await Promise.all(addresses.slice(0, ADDRESSES_MAX).map(askAddress))
     const otherServer = problems.find(problem => problem?.code === 'acme-wrong-response')
     const ip = addresses[problems.indexOf(undefined)]
-    return { problem: otherServer ?? (ip === undefined ? problems[0] : undefined), ip }
+    const silent = addresses.filter((_, index) => problems[index]?.code === 'acme-no-response')
+    return { problem: otherServer ?? (ip === undefined ? problems[0] : undefined), ip, silent }
   } catch (failure) {
     return { problem: makeProblem('acme-no-address', messageOf(failure)) }
   }
