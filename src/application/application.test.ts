@@ -97,7 +97,7 @@ test.each([
   ['{ command: x, env: { A: "${EMPTY}" } }', /EMPTY is empty. Give it a value/],
   ['{ command: x, domain: a.org }', /muster.yaml:4:.*did you mean "domains"/],
   [
-    '{ command: x, domains: "https://a.org" }',
+    '{ command: x, domains: "ftp://a.org" }',
     /muster.yaml:4:.*must be a domain such as shop.example.org/,
   ],
   ['{ command: x, hosts: c }', /c is not one of the application's hosts/],

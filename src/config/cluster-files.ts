@@ -1,6 +1,6 @@
 import { createHash } from 'node:crypto'
 import * as z from 'zod'
-import { messageOf } from '../base/tools/index.ts'
+import { messageOf, NotTextError } from '../base/tools/index.ts'
 import { lastGoodKeyringPath, parseSecretJson } from '../gossip/serf/index.ts'
 import type { HostAccess } from './drivers/host-access.ts'
 import type { ProblemReporter } from './problems.ts'
@@ -82,7 +82,7 @@ function readKeyring(
   } catch (error) {
     const problem = `${path}: ${messageOf(error)}`
     const copyPath = lastGoodKeyringPath(path)
-    const isDamaged = text !== undefined
+    const isDamaged = text !== undefined || error instanceof NotTextError
     const keys = isDamaged ? readKeyringCopy(copyPath, host) : undefined
     if (keys === undefined) report.problem('cluster.keyring', problem)
     else report.warn(`cluster.keyring: ${problem}; using the keys in ${copyPath} instead`)

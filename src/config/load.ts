@@ -1,6 +1,6 @@
 import { isIPv6 } from 'node:net'
 import * as z from 'zod'
-import { messageOf, findClosestMatch } from '../base/tools/index.ts'
+import { messageOf, NotTextError, findClosestMatch } from '../base/tools/index.ts'
 import { getApplicationPrefix } from '../cluster/tags/tags.ts'
 import { checkAgainstSchema } from './check.ts'
 import {
@@ -177,10 +177,15 @@ export function loadConfig(input: ConfigInput, host: HostAccess = systemHostAcce
  * @returns undefined if the setting of a directory is invalid itself
  */
 export function locateDirectories(input: ConfigInput, host: HostAccess = systemHostAccess) {
+  const keepDirectories = (text: string) => text.match(/^(state|run)_dir:.*/gm)?.join('\n') ?? '{}'
   const textOf = (path: string) => {
-    const text = host.readText(path)
-    if (parseYamlOrJson(path, text).problems.length === 0) return text
-    return text.match(/^(state|run)_dir:.*/gm)?.join('\n') ?? '{}'
+    try {
+      const text = host.readText(path)
+      return parseYamlOrJson(path, text).problems.length === 0 ? text : keepDirectories(text)
+    } catch (failure) {
+      if (failure instanceof NotTextError) return keepDirectories(failure.salvage())
+      throw failure
+    }
   }
   const { value } = mergeSources(readOperatorSources({ ...input, textOf }, host).operatorSources)
   const { state_dir, run_dir, docker } = FileSchema.shape

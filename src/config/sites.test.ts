@@ -227,16 +227,16 @@ test('a domain for which no certificate authority would issue a certificate is r
   const complaint = (hosts: unknown) =>
     complaintAbout(JSON.stringify({ frontends: { http: { tls: { hosts } } } }))
   for (const host of [
-    'https://a.org',
+    'ftp://a.org',
     'localhost',
     '10.0.0.1',
     'a_b.org',
     '../a.org',
     'a.org b.org',
     'a.*.org',
-    'ü.org',
+    'ü ü.org',
   ])
-    expect(complaint([host]), host).toContain('must be a domain in ASCII')
+    expect(complaint([host]), host).toContain('must be a public domain')
   expect(complaint(['*.a.org'])).toContain('*.a.org needs acme.dns_hook')
   expect(complaint(Array.from({ length: 1_001 }, (_, index) => `a${index}.org`))).toContain(
     'at most 1000 domains',

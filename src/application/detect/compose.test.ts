@@ -187,7 +187,19 @@ test.each([
   expect(text).toContain(`compose.yaml uses ${key}`)
 })
 
-test.each(['\r', '\u0085', '\u2028'])(
+test('S59: a key after a lone carriage return is seen, as in Compose', async () => {
+  await expect(offerFor(compose(`web: { ${WEB} }`, '# comment\rinclude: [a.yaml]'))).rejects.toThrow(
+    'compose.yaml uses include',
+  )
+})
+
+test('a deeply nested Compose file is refused with the cause (N14)', async () => {
+  await expect(offerFor(compose(`web: { ${WEB} }`, `x-a: ${'['.repeat(20_000)}`))).rejects.toThrow(
+    'compose.yaml is nested deeper than 64 levels',
+  )
+})
+
+test.each(['\u0085', '\u2028'])(
   'S59: a key after %j, which only Compose treats as the end of a comment, has no effect',
   async lineBreak => {
     const { services } = await offerFor({

@@ -59,7 +59,14 @@ export {
 } from './domain.ts'
 export { parseDuration, formatGoDuration } from './duration.ts'
 export { formatEnvLine, parseEnvFile } from './env-file.ts'
-export { assertSize, decodeForSearch, decodeText, describeReadFailure, TEXT_BYTES_MAX } from './text.ts'
+export {
+  assertSize,
+  decodeForSearch,
+  decodeText,
+  describeReadFailure,
+  NotTextError,
+  TEXT_BYTES_MAX,
+} from './text.ts'
 export { assert, hasCode, MusterError, messageOf, UsageError } from './errors.ts'
 export { BoundedAsyncQueue } from './async-queue.ts'
 export {

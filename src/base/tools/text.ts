@@ -1,14 +1,30 @@
 /** Turns the bytes of a user's file into text. */
 import { getBOMEncoding } from '@exodus/bytes/encoding-lite.js'
-import { messageOf } from './errors.ts'
+import { messageOf, MusterError } from './errors.ts'
 
 /** The size limit of a file that people write by hand. */
 export const TEXT_BYTES_MAX = 2 ** 20
 
+/** A file could be read, but it is damaged or has an encoding that Muster doesn't guess. */
+export class NotTextError extends MusterError {
+  readonly code = 'NOT_TEXT'
+  readonly #bytes: Uint8Array
+
+  constructor(bytes: Uint8Array, name: string) {
+    super(`${name} is not valid UTF-8 text; save it as UTF-8`)
+    this.#bytes = bytes
+  }
+
+  /** Returns what can be read of the file, which may contain secrets. */
+  salvage(): string {
+    return decodeForSearch(this.#bytes)
+  }
+}
+
 /**
  * Decodes UTF-8, or the encoding that a byte order mark names. Every line end becomes `\n`.
  * @param name the file's name, for the error message
- * @throws if the bytes have another encoding
+ * @throws NotTextError if the bytes have another encoding
  */
 export function decodeText(bytes: Uint8Array, name: string): string {
   try {
@@ -16,7 +32,7 @@ export function decodeText(bytes: Uint8Array, name: string): string {
     // UTF-16 without a byte order mark is often valid UTF-8, but has NUL characters.
     if (!text.includes('\0')) return text
   } catch {}
-  throw new Error(`${name} is not valid UTF-8 text; save it as UTF-8`)
+  throw new NotTextError(bytes, name)
 }
 
 /** Like `decodeText`, but replaces invalid bytes. Only use it to search another program's files. */

@@ -46,6 +46,12 @@ test('the shell also completes the options and scenarios of demo and prove', () 
   )
 })
 
+test('every shell completes the values of -o (N14)', () => {
+  expect(offeredBy(completionScript('bash', whole), 'muster', 'status', '-o', '')).toBe('text json')
+  expect(completionScript('zsh', whole)).toContain('-o|--output) values=(text json) ;;')
+  expect(completionScript('fish', whole)).toContain("-s o -l output -x -a 'text json'")
+})
+
 test('zsh gets a function that completes all commands, with descriptions', () => {
   const script = completionScript('zsh', program())
   expect(script).toMatch(/^#compdef muster\n/)

@@ -285,10 +285,7 @@ const binds = listOf(
 )
 
 const publicHost = line
-  .regex(
-    PUBLIC_HOST,
-    'must be a domain in ASCII and without https://, such as www.example.org or *.example.org',
-  )
+  .regex(PUBLIC_HOST, 'must be a public domain, such as www.example.org or *.example.org')
   .transform(name => name.toLowerCase())
 /**
  * The maximum number of domains in one frontend, from `tls.hosts` and `domains` together. At this

@@ -207,11 +207,6 @@ test('a template is refused if its bind lines depend on conditions, and some bra
     expect(await outcome(fine)).toBe(`${fine};`)
 })
 
-test('a byte order mark at the start of a template is removed, because HAProxy refuses it', async () => {
-  const render = await compileTemplate('\uFEFFlisten x\n', 'my.hbs', config)
-  expect(render(buildTemplateData(config, [], new Map(), 1000))).toBe('listen x\n')
-})
-
 test('a reloaded template renders the same file, and is checked against the new configuration', async () => {
   const source = '{{#if data.color}}\n  {{data.color}}{{"literal"}}\n{{/if}}\n'
   const colored = { ...config, data: { color: 'red' } }

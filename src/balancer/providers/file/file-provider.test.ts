@@ -90,7 +90,9 @@ test('changes to a file are noticed when its directory is created later, it is r
 test.each<[string, (path: string) => void, RegExp]>([
   ['has no targets', path => writeFileSync(path, '[]'), /^it has no targets$/],
   ['has only invalid targets', path => write(path, 'http://a'), /^"http:\/\/a" is not HOST:PORT/],
-  ['is huge', path => writeFileSync(path, ' '.repeat(5e6)), /is 5000000 bytes long, but the limit/],
+  ['is huge', path => writeFileSync(path, ' '.repeat(5e6)), /is larger than 4 MiB/],
+  ['is YAML', path => writeFileSync(path, '- targets: [a]'), /is YAML, but Muster only reads JSON/],
+  ['is Windows-1252', path => writeFileSync(path, '["é"]', 'latin1'), /save it as UTF-8/],
   ['is a directory', path => mkdirSync(path), /is not a regular file/],
   ['is a pipe', path => execFileSync('mkfifo', [path]), /is not a regular file/],
   ['is a symlink to itself', path => symlinkSync(path, path), /ELOOP/],

@@ -79,8 +79,7 @@ test.each([
   expect(parseTargets(text, 3000)).toMatch(problem)
 })
 
-test('a file may begin with a byte order mark, and may have at most 10,000 targets', () => {
-  expect(parseTargets('\ufeff[{"targets": ["a"]}]', 80)).toMatchObject({ targets: [{ host: 'a' }] })
+test('a file may have at most 10,000 targets', () => {
   expect(read({ targets: Array(10_001).fill('a') })).toBe(
     'it has 10001 targets, but the limit is 10000',
   )

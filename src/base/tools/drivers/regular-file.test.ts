@@ -13,7 +13,7 @@ test('a pipe, a device, a directory and a file that is too large are refused at 
   await writeFile(text, 'four')
   for (const path of [pipe, '/dev/zero', directory])
     await expect(readRegularFile(path, 10)).rejects.toThrow('is not a regular file')
-  await expect(readRegularFile(text, 3)).rejects.toThrow('is 4 bytes long, but the limit is 3')
+  await expect(readRegularFile(text, 3)).rejects.toThrow('is larger than 3 bytes')
   expect(await readRegularFile(text, 4)).toBe('four')
   await expect(readRegularFile(join(directory, 'none'), 4)).rejects.toThrow('ENOENT')
   await rm(directory, { recursive: true })
