@@ -38,7 +38,7 @@ function dropEmptyDefault({ jsonSchema: made }: { jsonSchema: z.core.JSONSchema.
 
 /** `schema/muster.schema.json`, for editors. */
 export function schemaDocument(): string {
-  return `${JSON.stringify({ ...jsonSchema(), title: 'muster.yaml' }, undefined, 2)}\n`
+  return `${JSON.stringify({ ...jsonSchema(), patternProperties: { '^x-': {} }, title: 'muster.yaml' }, undefined, 2)}\n`
 }
 
 /** `docs/reference/configuration.md`, made from the schema and the table of flags. A test keeps the file up to date. */
@@ -94,7 +94,7 @@ To read several files, repeat \`-f\` or \`-config-dir\`. Files that end in \`.js
 - Flags override environment variables, which override files, which override the defaults.
 - If there are several files, their maps are merged by key. The lists \`join\`, \`retry_join\` and \`event_handlers\`, and a frontend's \`routes\`,
   \`tls.hosts\` and \`tls.certificates\`, are concatenated in the order of the files. Any other list replaces the one from an earlier file, and the agent logs a warning that names both files.
-- Write durations as \`300ms\`, \`30s\` or \`1h10m\`. Relative paths start at the directory of the file that contains them.
+- Write durations as \`300ms\`, \`30s\` or \`1h10m\`. Relative paths start at the directory of the file that contains them. [Other spellings](muster-yaml.md#spellings) work too.
 - Secrets appear as \`***\` in the output of commands, in the agent's log and in the event log. This applies to keys, passwords and all environment variables in \`env\`.
   When a secret changes, \`muster plan\` shows it as \`***new***\`.
 - An unknown key is an error, and the message shows its location and the most similar valid key. If you started the agent from a terminal, it then exits with status 2.

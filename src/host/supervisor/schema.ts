@@ -314,7 +314,7 @@ const serviceKeys = settings({
   env_file: listOf('must be a path', path)
     .optional()
     .describe(
-      "Files that contain environment variables, with one `NAME=value` per line. Values may be quoted, and ` #` starts a comment. Values in `env` take precedence. `muster restart` and `muster apply` reread the files. If anyone other than root can modify a file's path, the file is read with the permissions of `user`.",
+      "[Files that contain environment variables](../guides/environment-variables.md#the-syntax-of-env-files), with one `NAME=value` per line. Values in `env` take precedence. `muster restart` and `muster apply` reread the files. If anyone other than root can modify a file's path, the file is read with the permissions of `user`.",
     ),
   cwd: path
     .optional()
