@@ -35,6 +35,17 @@ export class Session implements Disposable {
   }
 
   /**
+   * Connects to one host. If `mayPrompt` is true, which is the default on a terminal, `ssh` may prompt the
+   * user.
+   * @throws ConnectionError, ProgramError
+   */
+  async connect(destination: string, mayPrompt = process.stdin.isTTY === true): Promise<Connection> {
+    const result = (await this.#connectWithRetries([destination], mayPrompt)).get(destination)
+    if (result instanceof Connection) return result
+    throw result as Error
+  }
+
+  /**
    * Connects to all hosts, several at a time and without prompting. On a terminal, it then retries failed
    * hosts one at a time, so that `ssh` can prompt the user.
    * @returns The connection or the error for each host, keyed by label.
@@ -48,7 +59,7 @@ export class Session implements Disposable {
         result instanceof ConnectionError &&
         !/timed out|refused|resolve/.test(result.message)
       )
-        all.set(toHostLabel(destination), await this.#connect(destination, true))
+        all.set(toHostLabel(destination), await this.#logIn(destination, true))
     return all
   }
 
@@ -61,12 +72,12 @@ export class Session implements Disposable {
     destinations: readonly string[],
     onSkip: (problem: string) => void,
   ): Promise<Connection> {
-    for (const destination of destinations) {
-      const results = await this.#connectWithRetries([destination], process.stdin.isTTY === true)
-      const result = results.get(destination)
-      if (result instanceof Connection) return result
-      onSkip(`${destination}: ${messageOf(result)}`)
-    }
+    for (const destination of destinations)
+      try {
+        return await this.connect(destination)
+      } catch (failure) {
+        onSkip(`${destination}: ${messageOf(failure)}`)
+      }
     throw new Error('no host answers')
   }
 
@@ -83,7 +94,7 @@ export class Session implements Disposable {
   ): Promise<Map<string, Connection | Error>> {
     const results = new Map<string, Connection | Error>()
     for (let due = destinations, retries = 0; ; retries++) {
-      const attempts = due.map(async host => [host, await this.#connect(host, mayPrompt)] as const)
+      const attempts = due.map(async host => [host, await this.#logIn(host, mayPrompt)] as const)
       for (const [destination, result] of await Promise.all(attempts)) results.set(destination, result)
       due = due.filter(destination => wasDropped(results.get(destination)))
       if (due.length === 0 || retries >= this.#chooseRetryLimit()) return results
@@ -103,7 +114,7 @@ export class Session implements Disposable {
   }
 
   /** @param mayPrompt True to let `ssh` prompt the user. */
-  async #connect(destination: string, mayPrompt: boolean): Promise<Connection | Error> {
+  async #logIn(destination: string, mayPrompt: boolean): Promise<Connection | Error> {
     const socket = `${this.#socketDirectory}/${this.#count++}`
     try {
       const connection = await this.#logins.run(() =>
