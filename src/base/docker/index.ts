@@ -14,4 +14,4 @@ export {
 export { analyzeHealthCheckFailure, runHealthCheck } from './drivers/health-check.ts'
 export { pullImage } from './drivers/images.ts'
 export { DockerError, DockerUnreachableError } from './errors.ts'
-export { LogDecoder, type LogFrame } from './log-decoder.ts'
+export { isLogTimestamp, LogDecoder, type OutputFrame } from './log-decoder.ts'

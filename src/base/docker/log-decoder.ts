@@ -1,5 +1,8 @@
+type LogFrame = OutputFrame | ErrorFrame
+
 /** A piece of a container's output, usually one line. */
-export interface LogFrame {
+export interface OutputFrame {
+  readonly kind: 'output'
   /**
    * The time at which the output was written, with nanosecond precision, such as
    * `2026-12-21T22:51:28.123456789Z`.
@@ -12,9 +15,18 @@ export interface LogFrame {
   readonly bytes: Buffer
 }
 
+/** An error that Docker reports in place of the output, or a frame that can't be understood. */
+interface ErrorFrame {
+  readonly kind: 'error'
+  readonly reason: string
+}
+
 const HEADER_BYTES = 8
 /** The maximum size of a frame. Real frames are much smaller, because Docker splits lines at 16 KiB. */
 const FRAME_BYTES_MAX = 1 << 20
+/** The stream on which Docker reports that it can't read the log (`stdcopy.Systemerr` in its source). */
+const ERROR_STREAM = 3
+const TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(\.\d+)?(Z|[+-]\d\d:\d\d)$/
 
 /**
  * Decodes the response of `/containers/ID/logs` with `timestamps=1`. Each frame starts with a header
@@ -22,25 +34,46 @@ const FRAME_BYTES_MAX = 1 << 20
  */
 export class LogDecoder {
   #pending = Buffer.alloc(0)
+  /** How much of a frame that is too long has yet to arrive. */
+  #bytesToSkip = 0
 
-  /**
-   * Adds a chunk of the response, and returns the frames that are now complete.
-   * @throws RangeError if the data isn't in Docker's log format
-   */
+  /** Adds a chunk of the response, and returns the frames that are now complete. */
   push(chunk: Buffer): LogFrame[] {
-    let rest = Buffer.concat([this.#pending, chunk])
+    let rest = this.#skip(Buffer.concat([this.#pending, chunk]))
     const frames: LogFrame[] = []
     while (rest.length >= HEADER_BYTES) {
       const length = rest.readUInt32BE(4)
-      if (length > FRAME_BYTES_MAX) throw new RangeError('Docker sent a log in an unknown format')
       const end = HEADER_BYTES + length
+      if (length > FRAME_BYTES_MAX) {
+        frames.push({ kind: 'error', reason: `Docker sent a line of ${length} bytes` })
+        this.#bytesToSkip = end
+        rest = this.#skip(rest)
+        continue
+      }
       if (rest.length < end) break
-      const frame = rest.subarray(HEADER_BYTES, end)
-      const space = frame.indexOf(' ')
-      frames.push({ at: frame.toString('latin1', 0, space), bytes: frame.subarray(space + 1) })
+      frames.push(parseFrame(rest.readUInt8(0), rest.subarray(HEADER_BYTES, end)))
       rest = rest.subarray(end)
     }
     this.#pending = Buffer.from(rest)
     return frames
   }
+
+  #skip(bytes: Buffer): Buffer {
+    const count = Math.min(this.#bytesToSkip, bytes.length)
+    this.#bytesToSkip -= count
+    return bytes.subarray(count)
+  }
+}
+
+/** Returns true if `text` is a valid time in the format of Docker's logs, which is that of RFC 3339. */
+export function isLogTimestamp(text: string): boolean {
+  return TIMESTAMP.test(text) && !Number.isNaN(Date.parse(text))
+}
+
+function parseFrame(stream: number, content: Buffer): LogFrame {
+  if (stream === ERROR_STREAM) return { kind: 'error', reason: content.toString().trim() }
+  const space = content.indexOf(' ')
+  const at = content.toString('latin1', 0, space)
+  if (!isLogTimestamp(at)) return { kind: 'error', reason: 'Docker sent a line without a timestamp' }
+  return { kind: 'output', at, bytes: content.subarray(space + 1) }
 }

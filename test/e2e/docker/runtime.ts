@@ -1,4 +1,4 @@
-import { mkdirSync, mkdtempSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { createServer as createHttpServer } from 'node:http'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
@@ -180,6 +180,34 @@ describe.each(Object.entries(KINDS))('a %s', (_kind, specFor) => {
     await vi.waitFor(() => expect(error ?? reasons[0]).toBeDefined(), LONG_TIMEOUT)
     expect(error ?? lines.join()).toMatch(/\/no\/such\/program|pid1: No such file/) // Podman omits the path
   })
+})
+
+test("the lines after a damaged line in Docker's log reach the next agent (C3)", async () => {
+  const script =
+    'trap "echo bye; exit 3" TERM; echo up; busybox seq 2000; echo end; while :; do sleep 0.05; done'
+  const spec = KINDS.container(script)
+  const { containerId } = await agentFor(spec).runtime.start(spec, NEVER)
+  await runtimes.pop()?.release({ remove: false })
+  const dockerLog = docker.docker(`inspect -f '{{.LogPath}}' ${containerId}`)
+  await vi.waitFor(() => expect(readFileSync(dockerLog, 'latin1')).toContain('"end'), LONG_TIMEOUT)
+  // Overwrite the lines 251 to 1250 with numbers, because Docker 20.10 skips up to 20,000 bad values.
+  const damaged = readFileSync(dockerLog, 'latin1').replace(/\{"log":"251\\n[^]*"1250\\n.*/, lines =>
+    ''.padEnd(lines.length, '1 '),
+  )
+  writeFileSync(dockerLog, damaged, { flag: 'r+' })
+  const paths = buildServicePaths('web', directory, directory)
+  writeFileSync(paths.dockerTime, '')
+  writeFileSync(paths.log, '')
+
+  const { runtime, reasons } = agentFor(spec)
+  await runtime.adoptRunningInstance()
+  const readLines = () => readFileSync(paths.log, 'utf8').trimEnd().split('\n')
+  await vi.waitFor(() => expect(readLines()).toContain('end'), LONG_TIMEOUT)
+  runtime.signal('SIGTERM', 'main')
+
+  await vi.waitFor(() => expect(reasons).toEqual([{ code: 'exited', status: 3 }]), LONG_TIMEOUT)
+  const numbers = Array.from({ length: 2_000 }, (_, index) => String(index + 1))
+  expect(readLines()).toEqual(['up', ...numbers.toSpliced(250, 1_000), 'end', 'bye'])
 })
 
 test('a container that someone else restarts is treated as exited, because its address may have changed', {
