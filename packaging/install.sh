@@ -39,6 +39,7 @@ if [ "$version" != - ]; then
   sed -i '1s|.*|#!/usr/lib/muster/node --|' $lib/bin/muster
   ln -s ../lib/muster/bin/muster root/usr/bin/muster
   cp -r examples/service-managers/muster.service packaging/systemd/* root/usr/lib/systemd/system
+  install -D packaging/needrestart.sh root/etc/needrestart/restart.d/muster.service
   cat packaging/copyright dist/licenses.txt >root/usr/share/doc/muster/copyright
   [ ! -e package/LICENSE ] || cat package/LICENSE >>root/usr/share/doc/muster/copyright
   cp packaging/preinst packaging/postinst packaging/prerm packaging/postrm root/DEBIAN

@@ -120,7 +120,10 @@ const IDLE_PAUSE = { minMs: 1_000, maxMs: 10_000, msPerServer: 0.75 }
 const RELOAD_SPACING_MS = 1_000
 /** Muster reloads HAProxy after an `UnknownReplyError`, but at most once per this interval. */
 const UNKNOWN_REPLY_SPACING_MS = 60_000
-const NEW_BINARY: PassCause = { what: 'a different HAProxy binary was installed' }
+const REPLACED_CODE: Readonly<Record<'binary' | 'library', PassCause>> = {
+  binary: { what: 'a different HAProxy binary was installed' },
+  library: { what: 'a library that HAProxy uses was replaced' },
+}
 const EXPIRY: ChangeAuthor = { actor: 'muster', causes: [{ what: 'a certificate file expired' }] }
 const NOT_RUNNING = 'HAProxy is not running; it will start with this file'
 const OLD_FILE_AT_RESTART =
@@ -173,10 +176,8 @@ export class Reconciler {
   #lastCompleted: Pick<HaproxyChange, 'text' | 'servers'> | undefined
   /** The configuration that HAProxy rejected, and when to retry it. */
   #refused: { readonly config: ConfigStructure; readonly retryAtMs: number } | undefined
-  /**
-   * True if the last pass found that the installed HAProxy binary differs from the one that is running.
-   */
-  #hasNewBinary = false
+  /** Set if the last pass found that HAProxy runs a binary or a library that has been replaced. */
+  #replacedCode: PassCause | undefined
   /** Until this time on the monotonic clock, passes only cover the pools that changed. */
   #nextFullPassMs = Number.NEGATIVE_INFINITY
   /**
@@ -381,8 +382,9 @@ export class Reconciler {
     this.#lastObserved = observed
     this.#commanded = new Set()
     await this.#sendConnectionLimits(observed)
-    this.#hasNewBinary = await this.#deps.control.hasNewBinary()
-    const isDue = this.decisions.isDue || this.#hasNewBinary
+    const replaced = await this.#deps.control.findReplacedCode()
+    this.#replacedCode = replaced && REPLACED_CODE[replaced]
+    const isDue = this.decisions.isDue || replaced !== undefined
     if (this.#isAllApplied && !isDue && isHaproxyStateUnchanged(previous, observed)) {
       this.#postponeFullPass()
       return NEVER
@@ -397,7 +399,7 @@ export class Reconciler {
       observed,
       decided,
       this.layout,
-      this.#hasNewBinary ? [NEW_BINARY.what] : [],
+      this.#replacedCode === undefined ? [] : [this.#replacedCode.what],
     )
     const postponedUntilMs = await this.#apply(planned, observed, previous, commanded, signal)
     const nextPassMs = Math.min(decided.recheckAtMs, postponedUntilMs)
@@ -544,8 +546,8 @@ export class Reconciler {
    *   HAProxy's servers or configuration
    */
   #identifyAuthor({ text, servers, removed, plan }: HaproxyChange, hasNewWorker: boolean) {
-    if (this.#hasNewBinary) {
-      const causes = [NEW_BINARY, ...this.#receipts.causesOfDecision]
+    if (this.#replacedCode !== undefined) {
+      const causes = [this.#replacedCode, ...this.#receipts.causesOfDecision]
       return { author: { actor: 'muster', causes }, isAltered: false }
     }
     const last = this.#lastCompleted

@@ -52,6 +52,7 @@ import {
 } from './blocking-clients.ts'
 import { CLEAR_AVOIDED } from '../file/avoid-host.ts'
 import { readRealWeights } from './real-weights.ts'
+import { ReplacedLibraries } from './replaced-libraries.ts'
 import { RunningTotals } from './running-totals.ts'
 import { type RuntimeSession, withSession } from './runtime-socket.ts'
 import { resetClientShareUsage, type ClientShare, listHeavilyUsedClientShares } from './shares.ts'
@@ -88,6 +89,7 @@ export class HaproxyControl {
   readonly #paths: Paths
   readonly #clock: Clock
   readonly #log: Log
+  readonly #libraries: ReplacedLibraries
   /**
    * The contents of HAProxy's configuration file when it was last read or written, including any edits
    * by others.
@@ -117,6 +119,7 @@ export class HaproxyControl {
     this.#paths = paths
     this.#clock = clock
     this.#log = log
+    this.#libraries = new ReplacedLibraries(clock)
     this.totals = new RunningTotals(paths, clock, log)
   }
 
@@ -188,13 +191,15 @@ export class HaproxyControl {
   }
 
   /**
-   * Returns true if the installed HAProxy binary differs from the one that the worker runs. Call
+   * Returns which part of the code that the worker runs differs from what is installed, if any. Call
    * `observe` first.
    */
-  async hasNewBinary(): Promise<boolean> {
+  async findReplacedCode(): Promise<'binary' | 'library' | undefined> {
     const installed = await readBinaryId(this.#haproxy.path)
     this.#binaryId ??= this.version === this.#haproxy.version ? installed : ''
-    return installed !== undefined && installed !== this.#binaryId
+    if (installed === undefined) return undefined // the master couldn't execute itself again
+    if (installed !== this.#binaryId) return 'binary'
+    return (await this.#libraries.needReload(this.workerPid ?? 0)) ? 'library' : undefined
   }
 
   /**
@@ -463,7 +468,7 @@ export class HaproxyControl {
   /**
    * Reloads HAProxy with a new configuration, without losing any connections. If HAProxy can't load the
    * configuration, the old file is restored so that HAProxy can still restart. The master also
-   * re-executes its binary, so an HAProxy upgrade takes effect.
+   * re-executes its binary, so an upgrade of HAProxy or of its libraries takes effect.
    * @returns the new worker's PID
    * @throws ConfigRefusedError, ReloadFailedError, BindError, HaproxyMissingError or
    *   HaproxyTooOldError. The old file stays in place, and so does the old worker unless HAProxy exited.
@@ -482,6 +487,7 @@ export class HaproxyControl {
       )
       this.#recordWorkerAndConfig(workerPid, text)
       this.#binaryId = installed
+      await this.#libraries.recordReload(workerPid)
       await this.#saveLoadedConfig(workerPid, text)
       return workerPid
     } catch (failure) {
