@@ -29,6 +29,7 @@ export const SUITES = {
   test: [{ name: 'test', paths: ['test/main/', ...MODULES], without: ['system', 'slow'] }],
   system: [
     script('scripts', 'shellcheck'),
+    script('test/system', 'install'),
     script('test/system', 'journey'),
     script('test/system', 'lab'),
     { name: 'modules', paths: MODULES, only: 'system', without: ['slow'] },

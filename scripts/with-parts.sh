@@ -52,11 +52,14 @@ need_modules() {
   npm ci --include=dev --no-audit --no-fund --loglevel=error >&2
 }
 
+# A build that will be installed also needs the type declarations of `muster/ledger`.
 need_build() {
-  if [ -f dist/webapp.js ] &&
+  built=dist/webapp.js types=
+  if is_for install; then built=dist/ledger/index.d.ts types=--types; fi
+  if [ -f $built ] &&
     [ -z "$(find src scripts/build.mjs package-lock.json -newer dist/webapp.js | head -n 1)" ]; then return; fi
   say 'building'
-  node scripts/build.mjs >&2
+  node scripts/build.mjs $types >&2
 }
 
 # --- system packages -------------------------------------------------------------------------------------------------
