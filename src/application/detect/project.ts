@@ -112,9 +112,9 @@ export class Project {
    */
   readText(...names: string[]): string {
     const read = (name: string) => {
-      const stats = this.#stats(name)
-      if (!stats?.isFile() || stats.size > BYTES_MAX.any) return []
-      return decodeForSearch(this.#files.read(posix.join(this.path, name)))
+      const text = this.#search(name)
+      // Nothing would be found in a file such as UTF-16 without a byte order mark, so refuse it.
+      return text?.includes('\0') ? this.readExactly(name) : (text ?? [])
     }
     return names.flatMap(read).join('\n')
   }
@@ -172,7 +172,7 @@ export class Project {
   searchSourceFiles(pattern: RegExp): { readonly file: string; readonly match: RegExpExecArray }[] {
     return this.findPaths(SOURCE).flatMap(file => {
       const match =
-        Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.readText(file))
+        Number(this.#stats(file)?.size) < BYTES_MAX.source && pattern.exec(this.#search(file) ?? '')
       return match ? { file, match } : []
     })
   }
@@ -219,8 +219,14 @@ export class Project {
       name,
       locked,
       from: posix.join(directory.path, file),
-      range: inferVersionFromLockFile(name, directory.readText(file)),
+      range: inferVersionFromLockFile(name, directory.#search(file) ?? ''),
     }
+  }
+
+  #search(name: string): string | undefined {
+    const stats = this.#stats(name)
+    if (!stats?.isFile() || stats.size > BYTES_MAX.any) return undefined
+    return decodeForSearch(this.#files.read(posix.join(this.path, name)))
   }
 
   #stats(name: string) {

@@ -3,7 +3,7 @@
  * processes.
  */
 import { posix } from 'node:path'
-import { isDomainWithPath, messageOf, shell } from '../../base/tools/index.ts'
+import { isDomainWithPath, messageOf, shell, UsageError } from '../../base/tools/index.ts'
 import { collectStrings } from '../file/file.ts'
 import { RUNTIME_NAMES } from '../file/runtimes.ts'
 import { type DraftConfig, type Service, unlessEmpty, splitAnswer } from './draft.ts'
@@ -560,8 +560,12 @@ export function addWorkers(
  *   Omit it for an image.
  */
 export function readProcfile(project: Project, language?: Language): Record<string, string> {
-  const lines = [...project.readExactly('Procfile').matchAll(/^([A-Za-z0-9][\w-]*):[ \t]*(.*\S)/gm)]
-  return Object.fromEntries(
-    lines.map(([, name, command = '']) => [name, language?.inProcfile?.(command) ?? command]),
-  )
+  const lines = project.readExactly('Procfile').split('\n')
+  const commands = lines.flatMap((line, index) => {
+    const [, name, command = ''] = /^([a-z0-9][\w-]*)\s*:\s*(.*)/i.exec(line.trim()) ?? []
+    if (name === undefined && !/^\s*(#|$)/.test(line))
+      throw new UsageError(`Procfile:${index + 1}: this line is not NAME: COMMAND`)
+    return name && command ? [[name.toLowerCase(), language?.inProcfile?.(command) ?? command]] : []
+  })
+  return Object.fromEntries(commands)
 }
