@@ -160,6 +160,7 @@ test('a domain is redirected to HTTPS while it waits for its certificate, and st
     expect(await askPort80(name), name).toBe('308')
   }
   expect(await askPort80('plain.test')).toBe('200')
+  await untilProblem(balancer, 'acme-no-address') // until then, a new domain isn't a fault
   await expect(tier.ask(balancer, 'why', NAME)).rejects.toThrow('certificate')
 
   for (const name of ['pool.test', 'plain.test', NAME]) await authority.point(name, [1])
