@@ -76,7 +76,8 @@ export function parseYamlOrJson(name: string, text: string): SettingsSource {
 
 function parseDocumentText(name: string, text: string): SettingsSource {
   const lines = new LineCounter()
-  const options = { lineCounter: lines, uniqueKeys: true, prettyErrors: false, merge: true }
+  // The parser's own check for duplicate keys takes quadratic time.
+  const options = { lineCounter: lines, uniqueKeys: false, prettyErrors: false, merge: true }
   const document = parseDocument(text, options)
   const placeOf: LocateRange = (start, end) => buildExcerpt(name, text, lines, start, end)
   const errors = [...listParserErrors(document, text), ...findUnsupportedNodes(document)]
@@ -146,8 +147,8 @@ export function findNestingProblem(text: string): string | undefined {
 
 /**
  * Returns errors for YAML constructs that could exhaust memory: cyclic aliases, too many aliases, and
- * keys that are maps or lists. No setting needs them. Also reports values that begin with `!` or `*`,
- * and were probably meant as text.
+ * keys that are maps or lists. No setting needs them. Also reports duplicate keys, and values that begin
+ * with `!` or `*`, which were probably meant as text.
  */
 function findUnsupportedNodes(document: Document.Parsed): YamlProblem[] {
   const errors: YamlProblem[] = []
@@ -160,11 +161,16 @@ function findUnsupportedNodes(document: Document.Parsed): YamlProblem[] {
     ancestors.flatMap(each => (isPair(each) ? String(each.key) : [])).join('.') || 'the file'
   visit(document, {
     Value: (_, node, ancestors) => {
-      if (node.tag === undefined || /^tag:yaml.org,2002:(str|map|seq)$/.test(node.tag)) return
-      addError(
-        node,
-        `${nameOf(ancestors)}: YAML ignores a first word that begins with "!". Put the whole value in single quotes. If a service already depends on the value without that word, delete the word instead`,
+      if (node.tag !== undefined && !/^tag:yaml.org,2002:(str|map|seq)$/.test(node.tag))
+        addError(
+          node,
+          `${nameOf(ancestors)}: YAML ignores a first word that begins with "!". Put the whole value in single quotes. If a service already depends on the value without that word, delete the word instead`,
+        )
+      const byName = Map.groupBy(isMap(node) ? node.items : [], ({ key }) =>
+        isScalar(key) ? String(key.value) : key,
       )
+      for (const [, second] of byName.values())
+        if (second) addError(second.key, 'Map keys must be unique')
     },
     Pair: (_, { key }) => {
       const value = isScalar(key) ? key.value : key

@@ -35,7 +35,7 @@ export function copyComposeFile(project: Project, name: string, omittedKey?: str
   const text = project.readExactly(name)
   const tooDeep = findNestingProblem(text)
   if (tooDeep !== undefined) throw new UsageError(`${name} ${tooDeep}`)
-  const documents = parseAllDocuments(text, { schema: 'failsafe' })
+  const documents = parseAllDocuments(text, { schema: 'failsafe', uniqueKeys: false }) // Compose checks that
   const lines = documents.map(document => {
     const [error] = document.errors
     if (error) throw new UsageError(`${name} is not valid YAML: ${error.message.split(':\n')[0]}`)

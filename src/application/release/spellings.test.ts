@@ -87,6 +87,7 @@ test.for([
   ['domains: *.example.org', /^muster.yaml:6:14: .*Put the value in quotes/],
   ['domains: a_b.example.org', /^muster.yaml:6:14: services.web.domains: must be a domain/],
   ['stop: { timeout: 5MiB }', /services.web.stop.timeout: "5MiB" is not a duration/],
+  ['env: { 1: a, "1": b }', /^muster.yaml:6:18: Map keys must be unique/],
   ['cwd: src\n---\nname: other', /^muster.yaml:7:1: a second YAML document/],
 ] as const)('%j is refused with the cause (N2, N10)', ([typed, message]) => {
   expect(() => readForDeploy(web(typed))).toThrow(message)

@@ -87,7 +87,7 @@ export function findBaseFile(): string {
  */
 export function hasApplicationFile(): boolean {
   const path = findProjectFile()
-  if (path === undefined || readIdentifyingKeys(path).length === 0) return false
+  if (path === undefined || listIdentifyingKeys(readYamlDocument(path)).length === 0) return false
   const trusted = [0, Number(process.env['SUDO_UID'])]
   if (process.getuid?.() !== 0 || trusted.includes(lstatSync(path).uid)) return true
   throw new UsageError(
@@ -101,7 +101,7 @@ export function hasApplicationFile(): boolean {
  */
 export function listOverrideFilesWithHosts(): string[] {
   return readdirSync('.').filter(
-    path => isYaml(path) && path !== findBaseFile() && readIdentifyingKeys(path).length === 2,
+    path => isYaml(path) && path !== findBaseFile() && isOverrideWithHosts(path),
   )
 }
 
@@ -148,7 +148,7 @@ export function readSavedVariables(): Record<string, string> {
 
 /** Reads a YAML file with its comments, even if it has errors. */
 export function readYamlDocument(path: string): Document {
-  return readAndParse(path, text => parseAllDocuments(text)[0] ?? new Document())
+  return readAndParse(path, parseFirstDocument)
 }
 
 export function writeYamlDocument(path: string, document: Document): void {
@@ -168,13 +168,17 @@ function isYaml(path: string): boolean {
   return /\.ya?ml$/.test(path)
 }
 
-/**
- * Returns which of the top-level keys `name` and `hosts` a YAML file contains, even if the file has
- * errors.
- */
-function readIdentifyingKeys(path: string): string[] {
+/** The file may belong to any program, so it is never refused. */
+function isOverrideWithHosts(path: string): boolean {
   const stats = statSync(path, { throwIfNoEntry: false })
-  if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return []
-  const [document] = parseAllDocuments(decodeForSearch(readFileSync(path)))
-  return ['name', 'hosts'].filter(key => document?.has(key))
+  if (!stats?.isFile() || stats.size > FILE_BYTES_MAX) return false
+  return listIdentifyingKeys(parseFirstDocument(decodeForSearch(readFileSync(path)))).length === 2
+}
+
+function listIdentifyingKeys(document: Document): string[] {
+  return ['name', 'hosts'].filter(key => document.has(key))
+}
+
+function parseFirstDocument(text: string): Document {
+  return parseAllDocuments(text, { uniqueKeys: false })[0] ?? new Document()
 }

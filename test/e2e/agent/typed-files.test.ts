@@ -149,6 +149,7 @@ test('commands find muster.yml from a subdirectory, and refuse oversized files (
     const output = expect.stringContaining(`${name} is larger than 1 MiB`)
     expect(await run('shop', 'deploy', '--dry-run')).toEqual({ status: 2, output })
   }
+  expect((await run('shop', 'status')).output).toContain('muster.yml is larger than 1 MiB')
 })
 
 test('an early error is printed as JSON if that was asked for (N14)', async () => {
