@@ -1,5 +1,4 @@
-import { domainToASCII } from 'node:url'
-import { poll, printable, shell, UsageError } from '../../base/tools/index.ts'
+import { hostOf, respellDomain, poll, printable, shell, UsageError } from '../../base/tools/index.ts'
 import { apiRequest, type CertificateReport, NotFoundError } from '../../cluster/api/index.ts'
 import { type ApiOptions, resolveSocketPath } from '../options/api-options.ts'
 import type { CommandSpec } from '../options/command-spec.ts'
@@ -27,7 +26,7 @@ const POLL = { pauseMs: 300, timeoutMs: 180_000 }
 const RETRY_MS_MAX = 60_000
 
 async function runRenew(options: ApiOptions, typed: string): Promise<void> {
-  const domain = domainToASCII(typed.replace(/\.$/, ''))
+  const domain = hostOf(respellDomain(typed))
   if (domain === '') throw new UsageError('name a domain, such as shop.example.org')
   const socket = resolveSocketPath(options)
   await apiRequest(socket, 'POST /internal/renew', { domain, user: getInvokingUserName() })

@@ -2,7 +2,7 @@ import { randomBytes, type X509Certificate } from 'node:crypto'
 import { setImmediate } from 'node:timers/promises'
 import tls from 'node:tls'
 import { isDeepStrictEqual } from 'node:util'
-import { type Deps, messageOf, readRegularFile, shell, sleep } from '../../../base/tools/index.ts'
+import { type Deps, messageOf, readTextFileAsync, shell, sleep } from '../../../base/tools/index.ts'
 import { type AcmeAccount, deriveAcmeAccount } from '../acme-account.ts'
 import {
   parseTrustedCertificates,
@@ -488,7 +488,7 @@ export class Certificates {
     const { asked, isJoining } = await askOthers(known)
     const answeredAtMs = clock.wallMs()
     let copies = 0
-    const ownRoots = ca === undefined ? '' : await readRegularFile(ca, CA_BYTES_MAX).catch(() => '')
+    const ownRoots = ca === undefined ? '' : await readTextFileAsync(ca, CA_BYTES_MAX).catch(() => '')
     const others = new Map<string, AcmeState>()
     for (const { name, ip, response } of asked) {
       const { data: other } = sharedStateSchema.safeParse(response)

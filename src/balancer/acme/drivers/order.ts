@@ -11,7 +11,7 @@ import {
   type Clock,
   joinNames,
   messageOf,
-  readRegularFile,
+  readTextFileAsync,
   sleep,
 } from '../../../base/tools/index.ts'
 import type { AcmeAccount } from '../acme-account.ts'
@@ -334,7 +334,7 @@ function undefinedIfRefused<T>(request: Promise<T>): Promise<T | undefined> {
 }
 
 function readCa(path: string): Promise<string> {
-  return readRegularFile(path, RESPONSE_BYTES_MAX).catch((failure: unknown) => {
+  return readTextFileAsync(path, RESPONSE_BYTES_MAX).catch((failure: unknown) => {
     throw new OrderError('acme-ca-file', messageOf(failure), { cause: failure })
   })
 }
