@@ -60,6 +60,7 @@ export const SUITES = {
     ...[
       'package',
       'daemons',
+      'needrestart',
       'by-hand',
       'deploy',
       'gallery',

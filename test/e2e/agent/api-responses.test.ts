@@ -333,6 +333,9 @@ test('real agents respond to every request with exactly the fields that its sche
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),
   )
+  await ask(web, 'POST /internal/forget', { application })
+  const key = Buffer.alloc(32, 9).toString('base64')
+  await ask(lb, 'POST /internal/cluster-key', { body: { phase: 'install', key } })
   await ask(lb, 'POST /v1/handover')
   expect(Object.keys(ALL_ROUTES).filter(endpoint => !checked.has(endpoint))).toEqual([])
 })
