@@ -21,3 +21,26 @@ test('the last good configuration is loaded with the current secrets, and a new 
   expect(config?.cluster.encrypt).toBeDefined()
   expect(config?.texts).toMatchObject(copies)
 })
+
+test("the saved files of another project are not a fallback for this one's (N3)", () => {
+  const input = { files: [{ kind: 'file', path: 'muster.yaml' }] } as const
+  const saved = 'services: { one: { command: x } }'
+  const loadIn = (directory: string, path: string) => {
+    const copies = { '/var/lib/muster/last-good-files.json': JSON.stringify({ [path]: saved }) }
+    return loadLastGoodConfig(input, fakeWorld({ ...copies, 'muster.yaml': 'hosts: a' }, directory))
+  }
+  expect(loadIn('/two', 'muster.yaml')).toBeUndefined()
+  expect(loadIn('/two', '/one/muster.yaml')).toBeUndefined()
+  expect(loadIn('/one', '/one/muster.yaml')?.services).toMatchObject([{ name: 'one' }])
+})
+
+test('an env_file with an invalid line is replaced by its saved copy', () => {
+  const copies = { '/muster.yaml': 'services: { a: { command: x, env_file: .env } }', '/.env': 'A=1' }
+  const world = fakeWorld({
+    ...copies,
+    '/.env': 'A="1',
+    '/var/lib/muster/last-good-files.json': JSON.stringify(copies),
+  })
+  const config = loadLastGoodConfig({ files: [{ kind: 'file', path: '/muster.yaml' }] }, world)
+  expect(config?.services[0]?.envFiles).toMatchObject([{ variables: { A: '1' } }])
+})

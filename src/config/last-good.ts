@@ -1,5 +1,5 @@
 import { join, resolve } from 'node:path'
-import { type Log, messageOf, writeFileAtomic } from '../base/tools/index.ts'
+import { type Log, messageOf, parseEnvFile, writeFileAtomic } from '../base/tools/index.ts'
 import { type HostAccess, systemHostAccess } from './drivers/host-access.ts'
 import { type AgentConfig, type ConfigInput, loadConfig, locateDirectories } from './load.ts'
 
@@ -35,11 +35,13 @@ export function loadLastGoodConfig(
   try {
     const { state_dir = '' } = locateDirectories(input, host) ?? {}
     const copies = readLastGoodFiles(state_dir, host)
-    // If an `env_file` can't be read, use its saved copy. Otherwise an application could prevent the
-    // agent from starting by making that file unreadable.
+    // If an `env_file` can't be read or parsed, use its saved copy. Otherwise an application could prevent the
+    // agent from starting by damaging that file.
     const readEnvFile: HostAccess['readEnvFile'] = (path, user) => {
       try {
-        return host.readEnvFile(path, user)
+        const text = host.readEnvFile(path, user)
+        parseEnvFile(text, path)
+        return text
       } catch (failure) {
         if (copies[path] === undefined) throw failure
         return copies[path]
