@@ -11,7 +11,7 @@ import { ENV_FORMS, sampleSecrets } from '../support/secrets.ts'
 const DELIBERATE = /^(?!')[^]*(?<!\\)(\\\\)*\$|^[^"'][^]*(\$|\t#)|^\s+#/
 
 test('every line that Muster accepts means the same to Docker Compose', async () => {
-  const written = (await sampleSecrets(3_000)).flatMap(value => [
+  const written = (await sampleSecrets(6_000)).flatMap(value => [
     ...Object.values(ENV_FORMS).flatMap(form => form(value) ?? []),
     ...['', "'", '"'].map(quote => quote + value + quote),
   ])

@@ -1,30 +1,16 @@
 /** Generates secrets, and writes them in every form of quoting that people use. */
 import * as fc from 'fast-check'
 
-const PIECES = [
-  ...`"'\`\\$#=!&*%@:;,|<>{}[]~-?/ \t\n`.split(''),
-  ...[
-    'a',
-    'n',
-    't',
-    'Xk29',
-    '0',
-    '007',
-    '1.10',
-    'é',
-    '密',
-    '🔑',
-    'null',
-    'yes',
-    '${',
-    '${A}',
-    ' #',
-    ': ',
-  ],
-]
+const SYMBOLS = `"'\`\\$#=!&*%@:;,|<>{}[]~-?/ \t\n`.split('')
+const WORDS = 'a|n|t|Xk29|0|007|1.10|é|密|🔑|null|yes|${|${A}| #|: | a'.split('|')
+const piece = fc.oneof(fc.constantFrom(...SYMBOLS), fc.constantFrom(...WORDS))
 
+/** Many secrets are a symbol followed by letters, because the first character has the most meanings. */
 export const secret = fc
-  .array(fc.constantFrom(...PIECES), { minLength: 1, maxLength: 6 })
+  .oneof(
+    fc.array(piece, { minLength: 1, maxLength: 6 }),
+    fc.tuple(fc.constantFrom(...SYMBOLS), fc.constantFrom('', 'Xk29', 'a b')),
+  )
   .map(pieces => pieces.join(''))
 
 export function sampleSecrets(count: number): Promise<string[]> {

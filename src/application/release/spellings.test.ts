@@ -114,7 +114,7 @@ describe('a secret reaches its service unchanged, or is refused', () => {
         return failure instanceof ConfigError
       }
     }
-    return fc.assert(fc.property(secret, isKept), { seed: 1, numRuns: 150 })
+    return fc.assert(fc.property(secret, isKept), { seed: 1, numRuns: 200 })
   }
   const ofAgent = (text: string, envFile?: string) =>
     readForAgent(text, envFile).services.map(spec => mergeEnvVariables(spec)['PW'])[0]

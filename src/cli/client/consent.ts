@@ -5,7 +5,7 @@
  */
 import { isMap } from 'yaml'
 import { findBaseFile, readYamlDocument, writeYamlDocument } from '../options/application-files.ts'
-import { APPLICATION_FILE, type ApplicationSpec } from '../../application/index.ts'
+import { type ApplicationSpec } from '../../application/index.ts'
 import { choiceText, type Refusal } from '../../deploy/index.ts'
 import { askForConfirmation } from '../output/confirmation.ts'
 import { ask, hasTerminal } from '../output/ask.ts'

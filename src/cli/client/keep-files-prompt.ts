@@ -6,12 +6,7 @@ import { existsSync } from 'node:fs'
 import { posix } from 'node:path'
 import { isMap } from 'yaml'
 import { findBaseFile, readYamlDocument, writeYamlDocument } from '../options/application-files.ts'
-import {
-  APPLICATION_FILE,
-  type ApplicationSpec,
-  toHostLabel,
-  splitAnswer,
-} from '../../application/index.ts'
+import { type ApplicationSpec, toHostLabel, splitAnswer } from '../../application/index.ts'
 import { formatBytes, joinNames } from '../../base/tools/index.ts'
 import { type Remark, writtenPathText } from '../../deploy/index.ts'
 import {

@@ -333,7 +333,7 @@ test('real agents respond to every request with exactly the fields that its sche
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),
   )
-  await ask(web, 'POST /internal/forget', { application })
+  await ask(web, 'POST /internal/forget', { application: 'blog' })
   const key = Buffer.alloc(32, 9).toString('base64')
   await ask(lb, 'POST /internal/cluster-key', { body: { phase: 'install', key } })
   await ask(lb, 'POST /v1/handover')
