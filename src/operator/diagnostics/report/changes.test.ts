@@ -112,3 +112,46 @@ test('an alert that keeps changing its text or duration does not fill the list (
     expect.stringContaining('Resolved: stage 3'),
   ])
 })
+
+const restart = (actor: string, outcome: string, refusal?: string) => ({
+  kind: 'command',
+  actor,
+  command: 'restart web',
+  outcome,
+  refusal,
+})
+
+test.for<[string, object[], string[]]>([
+  [
+    'a refused restart does not replace the restarts that happened',
+    [restart('ann', 'begun'), restart('ann', 'begun'), restart('ann', 'refused: no', 'read-only')],
+    ['restart web, 2 times: begun', 'restart web: read-only; refused'],
+  ],
+  [
+    "one person's command is not counted as another's",
+    [restart('ann', 'begun'), restart('ben', 'begun'), restart('ben', 'done')],
+    ['restart web: begun', 'restart web'],
+  ],
+  [
+    'the end of a command only ends one run',
+    [restart('ann', 'begun'), restart('ann', 'begun'), restart('ann', 'failed: exit status 1')],
+    ['restart web: begun', 'restart web: failed: exit status 1'],
+  ],
+  [
+    'commands that ended in the same way share a row',
+    ['begun', 'done', 'begun', 'done'].map(outcome => restart('ann', outcome)),
+    ['restart web, 2 times'],
+  ],
+  [
+    'an alert is counted once each time that it fires, however often its cause changes',
+    ['firing', 'changed', 'resolved', 'firing', 'changed', 'resolved'].map(event => alert(event)),
+    ['web has crashed, 2 times', 'Resolved: web has crashed, 2 times: after 5 s'],
+  ],
+  [
+    'a listed alert is listed as resolved even if it was inhibited in the meantime',
+    [alert('firing'), ...['changed', 'resolved'].map(event => alert(event, { isInhibited: true }))],
+    ['web has crashed', 'Resolved: web has crashed: after 2 s'],
+  ],
+])('%s (D5)', ([, entries, rows]) => {
+  expect(rowsOf(...entries.map((entry, second): [number, object] => [second, entry]))).toEqual(rows)
+})

@@ -21,7 +21,10 @@ const NAMED_MAX = 4
 
 type Change = ReportChange & {
   readonly isJoin?: boolean
-  readonly isBegun?: boolean
+  /** Set if the record is the start or the end of a command. Some commands only record their start. */
+  readonly phase?: 'start' | 'end' | undefined
+  /** The ID of the alert, until that alert is resolved. */
+  readonly openAlertId?: string | undefined
   /**
    * Changes with the same key share one row, even if their text differs. For example, the stages of a
    * single alert have the same key.
@@ -50,23 +53,25 @@ export class RecentChanges {
   add(record: EventLogRecord): void {
     if (record.kind === 'command') this.#trackIncompleteDeploy(record)
     const change = this.#toChange(record)
+    if (record.kind === 'alert' && record.event === 'resolved') this.#closeAlert(record.alert?.id)
     if (change !== undefined) this.addChange({ ...change, atMs: record.at })
   }
 
   addChange(change: Change): void {
-    // Find an earlier row that this change updates. The end of a command updates the row of its start.
-    // Apart from that, changes with different outcomes get separate rows.
+    if (change.phase === 'end') this.#removeStart(change)
+    // Changes with different outcomes, or by different people, get separate rows.
     const earlier = this.#list.find(
-      ({ key, what, why, atMs, isBegun }) =>
+      ({ key, what, why, who, atMs }) =>
         change.atMs - atMs < HOUR_MS &&
         (key === undefined
-          ? what === change.what && (why === change.why || isBegun)
+          ? what === change.what && why === change.why && who === change.who
           : key === change.key),
     )
-    const others = this.#list.filter(listed => listed !== earlier)
-    const isEnd = earlier?.isBegun && !change.isBegun
     const isRepeat = earlier?.what === change.what
-    const times = isRepeat ? earlier.times + (isEnd ? 0 : 1) : 1
+    // An alert gets another record whenever its cause changes, although it has only fired once.
+    if (isRepeat && earlier.openAlertId !== undefined) return
+    const others = this.#list.filter(listed => listed !== earlier)
+    const times = isRepeat ? earlier.times + 1 : 1
     this.#list = [{ ...change, times }, ...others].slice(0, CHANGES_MAX)
   }
 
@@ -77,6 +82,22 @@ export class RecentChanges {
     )
     return mergeJoins(counted).filter(
       ({ atMs }, index) => index < CHANGES_MIN || nowMs - atMs < HOUR_MS,
+    )
+  }
+
+  /** Removes one start of the command that has ended, because the row of its end replaces that start. */
+  #removeStart(end: Change): void {
+    const start = this.#list.find(
+      ({ phase, what, who }) => phase === 'start' && what === end.what && who === end.who,
+    )
+    this.#list = this.#list
+      .map(listed => (listed === start ? { ...listed, times: listed.times - 1 } : listed))
+      .filter(({ times }) => times > 0)
+  }
+
+  #closeAlert(id: string | undefined): void {
+    this.#list = this.#list.map(listed =>
+      listed.openAlertId === id ? { ...listed, openAlertId: undefined } : listed,
     )
   }
 
@@ -127,9 +148,9 @@ export class RecentChanges {
     }
     if (record.kind === 'agent' && record.event === 'absent')
       return { what: `${record.node}: ${what}`, why, who: '', isFault: false }
-    return record.kind === 'alert' && !this.#isResolvedByRollback(record)
-      ? toAlertChange(record)
-      : undefined
+    if (record.kind !== 'alert' || this.#isResolvedByRollback(record)) return undefined
+    const isListed = this.#list.some(({ openAlertId }) => openAlertId === (record.alert?.id ?? ''))
+    return toAlertChange(record, isListed)
   }
 }
 
@@ -159,20 +180,31 @@ function toCommandChange(record: RecordOf<'command'>): Omit<Change, 'atMs'> | un
     why: [why, outcome].filter(Boolean).join('; '),
     who,
     isFault: false,
-    isBegun: record.outcome === 'begun',
+    phase: toCommandPhase(record),
   }
 }
 
-function toAlertChange({ event, alert, at }: RecordOf<'alert'>): Omit<Change, 'atMs'> | undefined {
+function toCommandPhase({ outcome }: RecordOf<'command'>): Change['phase'] {
+  if (outcome === 'begun') return 'start'
+  // Any other outcome, such as a refusal, belongs to a separate attempt.
+  return outcome === 'done' || outcome.startsWith('failed') ? 'end' : undefined
+}
+
+/** @param isListed true if the list shows that this alert is firing */
+function toAlertChange(
+  { event, alert, at }: RecordOf<'alert'>,
+  isListed: boolean,
+): Omit<Change, 'atMs'> | undefined {
   const { id, summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
-  if (summary === undefined || isInhibited === true) return undefined
-  if (event === 'resolved') {
+  if (summary === undefined) return undefined
+  if (event === 'resolved' && (isListed || !isInhibited)) {
     const why = `after ${formatAge(at - sinceMs)}`
     return { key: `resolved ${id}`, what: `Resolved: ${summary}`, why, who: '', isFault: false }
   }
+  if (isInhibited) return undefined
   // Include the severity in the key, so that a later warning with the same ID doesn't replace the row
   // of an outage.
-  const change = { key: `${severity} ${id}`, what: summary, who: '', isFault: true }
+  const change = { key: `${severity} ${id}`, openAlertId: id, what: summary, who: '', isFault: true }
   return severity === 'critical' ? { ...change, why: severity, isOutage: true } : { ...change, why: '' }
 }
 
@@ -200,7 +232,8 @@ function namesText(names: readonly string[]): string {
  */
 function mergeJoins(changes: readonly Change[]): ReportChange[] {
   const runs: { readonly newest: ReportChange; count: number }[] = []
-  for (const [index, { isJoin, isBegun: _, key: _key, ...change }] of changes.entries()) {
+  for (const [index, listed] of changes.entries()) {
+    const { isJoin, phase: _phase, openAlertId: _openAlertId, key: _key, ...change } = listed
     const run = runs.at(-1)
     const later = changes[index - 1]
     if (run && isJoin && later?.isJoin && later.atMs - change.atMs <= JOIN_PAUSE_MS) run.count++
