@@ -186,6 +186,7 @@ test('the buttons drain a server, undo the drain and restart it, and muster hist
     () => shop.pidOf('web-2'),
     now => now !== undefined && now !== pid,
   )
+  await page.getByText('Restart finished.').waitFor()
   await page.getByText('3 of 3 in rotation').first().waitFor()
   const history = await shop.tier.ask(shop.lb, 'history', '--kind', 'command')
   expect(history).toContain('new disk')

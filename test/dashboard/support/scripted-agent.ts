@@ -13,6 +13,7 @@ import type {
   ReportServer,
   HostReport,
   ReportEvent,
+  RolloutReport,
   HealthReport,
   TrafficSample,
 } from '../../../src/cluster/api/index.ts'
@@ -65,6 +66,11 @@ export class ScriptedAgent implements AsyncDisposable {
   isFrozen = false
   /** Sentences that say which requests are missing from the metrics. */
   notes: readonly string[] = []
+  /** The progress of a restart. */
+  rollout: Pick<RolloutReport, 'state' | 'sentence'> = {
+    state: 'running',
+    sentence: 'waiting until the old instance can be stopped',
+  }
   /** The valid keys. Each role's name serves both as its key and as the code in its login link. */
   readonly keys = new Set(['operator', 'viewer'])
   readonly streams = new Set<ServerResponse>()
@@ -160,6 +166,8 @@ export class ScriptedAgent implements AsyncDisposable {
         return json({ services: HOST.services })
       case '/v1/host':
         return json(HOST)
+      case '/v1/rollout':
+        return json(this.rollout)
       case '/v1/logs': {
         const last =
           this.#report === REPORTS.bad ? BAD_TEXT : 'Error: connect ECONNREFUSED 10.0.0.31:5432'

@@ -1,18 +1,14 @@
 import { useSignal } from '@preact/signals'
 import { useLayoutEffect, useRef } from 'preact/hooks'
 import type { ReportAction } from '../../../cluster/api/index.ts'
-import { shellQuote } from '../../../base/tools/format.ts'
+import { shell, shellQuote } from '../../../base/tools/format.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
+import { restarts, startRestart } from '../drivers/restarts.ts'
 import { isLive, mayAct } from '../state.ts'
 import { withFinalPeriod } from '../formatting.ts'
 import { Command } from './text.tsx'
 
 interface Props extends ReportAction {
-  /**
-   * The message to show once the action has succeeded. Only needed if the result isn't otherwise
-   * visible on the dashboard.
-   */
-  readonly done?: string
   /**
    * If true, the operator must enter a reason before the action runs. If the agent then refuses the
    * action as unsafe, the operator can force it by entering a reason a second time.
@@ -21,7 +17,7 @@ interface Props extends ReportAction {
 }
 
 /** Shows a button for an action, and the equivalent CLI command. Viewers see only the command. */
-export function Action({ label, command = '', method, path, done = '', takesReason = false }: Props) {
+export function Action({ label, command = '', method, path, takesReason = false }: Props) {
   const state = useSignal<{ path?: string; text?: string; status?: number; isAsking?: boolean }>({})
   // Remember which action is running by storing its API path, because this component may be rendered
   // with a different action before the response arrives.
@@ -36,7 +32,7 @@ export function Action({ label, command = '', method, path, done = '', takesReas
     const query = `${isRefused ? '&force=1' : ''}${reason && `&reason=${encodeURIComponent(reason)}`}`
     button.current?.focus()
     state.value = await request(path + query, { method }).then(
-      () => ({ path, text: done }),
+      () => ({ path }),
       ({ message, status }: AgentError) => ({ path, text: withFinalPeriod(message), status }),
     )
     if (running.value === path) running.value = ''
@@ -69,6 +65,40 @@ export function Action({ label, command = '', method, path, done = '', takesReas
           run={reason => void run(reason)}
         />
       )}
+    </div>
+  )
+}
+
+interface RestartProps {
+  /** Identifies the restart. It must stay the same while the service's instances are replaced. */
+  readonly id: string
+  readonly node: string
+  /** Undefined while it is unknown which of the host's services the card shows. */
+  readonly service: string | undefined
+}
+
+/** Shows the Restart button, which stays locked until the restart has ended, and the restart's progress. */
+export function RestartAction({ id, node, service }: RestartProps) {
+  const { state, text = '', ...requested } = restarts.value.get(id) ?? {}
+  const name = service ?? requested.service
+  if (name === undefined) return null
+  return (
+    <div class="action">
+      {mayAct.value ? (
+        <button
+          type="button"
+          aria-disabled={state === 'running'}
+          onClick={() => void startRestart(id, { service: name, node })}
+        >
+          Restart
+        </button>
+      ) : (
+        <small>Restart</small>
+      )}
+      <Command text={shell`muster restart ${name} --on ${node}`} />
+      <p role="status" class={state === 'failed' ? 'look' : ''}>
+        {withFinalPeriod(text)}
+      </p>
     </div>
   )
 }

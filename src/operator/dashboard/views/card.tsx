@@ -5,11 +5,12 @@ import type { HostReport, ReportContainer, ReportServer } from '../../../cluster
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
 import { usePolledResponse } from '../drivers/polling.ts'
+import { forgetEndedRestarts } from '../drivers/restarts.ts'
 import { hasManyPools, serverDisplayName } from '../pools.ts'
 import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { liveSummary } from '../summary.ts'
 import { formatAmount, formatPercent, withFinalPeriod, formatDurationParts } from '../formatting.ts'
-import { Action } from './action.tsx'
+import { Action, RestartAction } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
 import { Text } from './text.tsx'
 
@@ -42,7 +43,7 @@ export const openServer = computed((): ServerInPool | undefined => {
   )
   // Compare the IDs without their ports, because with `port: auto` a restart changes the port.
   const similar = all?.filter(({ server }) => withoutPort(server.id) === withoutPort(id))
-  return similar?.length === 1 ? similar[0] : similar?.find(({ server }) => server.id === id)
+  return similar?.find(({ server }) => server.id === id) ?? similar?.[0]
 })
 export const openId = computed(() => openServer.value?.server.id)
 
@@ -64,6 +65,7 @@ effect(() => {
 
 export function openCard(id: string): void {
   opener = document.activeElement ?? document.body
+  forgetEndedRestarts()
   if (openId.value === id) document.querySelector<HTMLElement>('.card')?.focus()
   opened.value = id
 }
@@ -72,6 +74,7 @@ export function closeCard(): void {
   const row = document.querySelector(`[data-id="${CSS.escape(openId.value ?? '')}"]`)
   const hadFocus = document.activeElement?.closest('.card')
   opened.value = undefined
+  forgetEndedRestarts()
   const focusTarget = opener?.isConnected && opener !== document.body ? opener : row
   if (hadFocus && focusTarget instanceof HTMLElement) focusTarget.focus()
   opener = undefined
@@ -139,15 +142,7 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
   return (
     <>
       {canDrain && <DrainButton server={server} pool={pool} />}
-      {node && supervised && (
-        <Action
-          label="Restart"
-          command={shell`muster restart ${supervised.name} --on ${node}`}
-          method="POST"
-          path={toRawRequest('POST /v1/restart', { service: supervised.name, node }).path}
-          done="Restart requested. If this is the last server in its pool, Muster may delay the restart until another server is ready to take the requests."
-        />
-      )}
+      {node && <RestartAction id={withoutPort(server.id)} node={node} service={supervised?.name} />}
       <dl>
         <ServerDetails server={server} />
         {host && <Resources host={host} service={server.container ? undefined : service} />}

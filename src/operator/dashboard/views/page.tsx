@@ -11,6 +11,7 @@ import {
   matchesSearch,
   liveReport,
   login,
+  opened,
   past,
   place,
   loginError,
@@ -71,7 +72,7 @@ function Body({ report }: { report: HealthReport }) {
       {!entry && !view && <EntryList entries={matchingEntries.value} />}
       <div class={`body ${openServer.value ? 'with-card' : ''} ${view ?? ''}`}>
         <div class="main">{main}</div>
-        {openServer.value && <Card key={openServer.value.server.id} {...openServer.value} />}
+        {openServer.value && <Card key={opened.value} {...openServer.value} />}
         <div class="side">{side}</div>
       </div>
     </>

@@ -1,0 +1,50 @@
+/** Tests that a click in the dashboard does what the operator aimed at, and does it once. */
+import { afterAll, beforeAll, expect, test } from 'vitest'
+import type { HealthReport } from '../../src/cluster/api/index.ts'
+import { type Browser, openPage, type Page, startBrowser } from '../harness/browser.ts'
+import { REPORTS } from './support/reports.ts'
+import { ScriptedAgent } from './support/scripted-agent.ts'
+
+let browser: Browser
+beforeAll(async () => {
+  browser = await startBrowser()
+})
+afterAll(() => browser.close())
+
+const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
+
+/** Returns a report in which the pool `web` has one replica on web-1 for each port. */
+function withReplicasOn(...ports: number[]): HealthReport {
+  const servers = ports.map(port => ({
+    id: `web/web-1:${port}`,
+    name: `web-1:${port}`,
+    member: 'web-1',
+    address: `10.0.0.11:${port}`,
+    state: 'ready' as const,
+    needsLook: false,
+    note: '',
+  }))
+  return { ...REPORTS.well, pools: [{ name: 'web', title: 'web', servers }] }
+}
+
+test('Restart stays locked until the restart has ended, and the card follows the new instance (D6)', {
+  tags: 'slow',
+}, async () => {
+  await using agent = await ScriptedAgent.start(withReplicasOn(3000, 3001))
+  await using page = await openPage(browser, agent.link())
+  await page.locator('[data-id="web/web-1:3000"]').click()
+  await button(page, 'Restart').click()
+  await page.getByText('Restart requested').waitFor()
+  expect(await button(page, 'Restart').getAttribute('aria-disabled')).toBe('true')
+  await button(page, 'Restart').press('Enter')
+
+  agent.show(withReplicasOn(3002, 3003))
+  await page.locator('.card', { hasText: '10.0.0.11:3002' }).getByText('Restart requested').waitFor()
+  agent.rollout = { state: 'done', sentence: 'ready' }
+  await page.getByText('Restart finished.').waitFor()
+  expect(agent.actions).toEqual(['POST /v1/restart?service=app&node=web-1'])
+
+  agent.rollout = { state: 'failed', sentence: 'exit status 1' }
+  await button(page, 'Restart').press('Enter')
+  await page.getByText('Restart failed: exit status 1.').waitFor()
+})
