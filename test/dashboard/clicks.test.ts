@@ -48,3 +48,33 @@ test('Restart stays locked until the restart has ended, and the card follows the
   await button(page, 'Restart').press('Enter')
   await page.getByText('Restart failed: exit status 1.').waitFor()
 })
+
+test('the second click of a double click does nothing, whatever is under the pointer (D7)', {
+  tags: 'slow',
+}, async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.crashing)
+  await using page = await openPage(browser, agent.link())
+  await button(page, 'Drain…').dblclick()
+  expect(await page.locator('.card form input:focus').count()).toBe(1)
+
+  await page.locator('.changes li > button').first().hover()
+  await page.mouse.down({ clickCount: 2 })
+  await page.mouse.up({ clickCount: 2 })
+  expect(await button(page, 'Restart').count()).toBe(1) // the view of a past time has no buttons
+})
+
+test('Restart does not move when the form for a drain opens or closes (D7)', {
+  tags: 'slow',
+}, async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.crashing)
+  await using page = await openPage(browser, agent.link())
+  const measureOffset = async () => {
+    const restart = await button(page, 'Restart').boundingBox()
+    const heading = await page.locator('.card h2').boundingBox()
+    return Math.round(Number(restart?.y) - Number(heading?.y))
+  }
+  const before = await measureOffset()
+  await button(page, 'Drain…').click()
+  await button(page, 'Drain').waitFor()
+  expect(await measureOffset()).toBe(before)
+})

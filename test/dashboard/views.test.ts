@@ -275,7 +275,7 @@ test('an operator can find a server and force a refused drain using only the key
   expect(await focusOn(page)).toBe('Server web-3')
   await page.locator('.lines', { hasText: /5432\s+restarted at/ }).waitFor()
   while ((await focusOn(page)) !== 'Restart') await page.keyboard.press('Tab')
-  for (const key of ['Enter', 'Shift+Tab']) await page.keyboard.press(key)
+  for (const key of ['Enter', 'Tab']) await page.keyboard.press(key)
   await page.getByText('Restart requested: waiting until the old instance can be stopped.').waitFor()
   await page.keyboard.type('\nnew disk\n')
   await page.getByText('pool web would have too few servers.').waitFor()

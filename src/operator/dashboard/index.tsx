@@ -4,6 +4,7 @@
  * file.
  */
 import { render } from 'preact'
+import { ignoreRepeatedClicks } from './drivers/double-click.ts'
 import { watchUrlFragment, watchSelectedTime } from './drivers/url-fragment.ts'
 import { pollCharts, pollApplicationDetails } from './drivers/polling.ts'
 import { subscribeToAgent } from './drivers/stream.ts'
@@ -11,6 +12,7 @@ import { syncBrowserTab } from './drivers/tab.ts'
 import { Page } from './views/page.tsx'
 
 syncBrowserTab()
+ignoreRepeatedClicks()
 render(<Page />, document.body)
 await watchUrlFragment()
 watchSelectedTime()

@@ -141,8 +141,9 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
   const canDrain = server.member !== undefined && (server.address !== undefined || !server.container)
   return (
     <>
-      {canDrain && <DrainButton server={server} pool={pool} />}
+      {/* Restart has no confirmation, so it comes first, where closing Drain's form can't move it. */}
       {node && <RestartAction id={withoutPort(server.id)} node={node} service={supervised?.name} />}
+      {canDrain && <DrainButton server={server} pool={pool} />}
       <dl>
         <ServerDetails server={server} />
         {host && <Resources host={host} service={server.container ? undefined : service} />}
