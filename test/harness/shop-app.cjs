@@ -2,6 +2,7 @@
  * The application that the tests deploy. Words in the file `version` next to it change its behavior:
  * - `crash`: it doesn't start.
  * - `errors`: it responds with 500 to everything except its readiness check.
+ * - `missing`: the same, but with 404.
  * - `bad-cart`: only `/cart` responds with 500. (`/broken` fails in every version.)
  * - `badjobs`, `latejobs`: its worker crashes after 4 s or 8 s, as if it had first loaded a framework.
  *
@@ -38,6 +39,7 @@ const tasks = {
       const [path] = request.url.split('?')
       if (request.method === 'POST' && id !== undefined) appendFileSync(LEDGER, `${String(id)}\n`)
       if (version.includes('errors') && path !== '/up') response.statusCode = 500
+      if (version.includes('missing') && path !== '/up') response.statusCode = 404
       if (path === '/broken' || (version.includes('bad-cart') && path === '/cart'))
         response.statusCode = 500
       if (path.startsWith('/assets/') && !existsSync(`${__dirname}${path}`)) response.statusCode = 404

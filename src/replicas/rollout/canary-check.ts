@@ -159,8 +159,8 @@ export class CanaryCheck {
   }
 
   /**
-   * Requests `/` of each untested domain from a new server, and fails the deploy if the page worked on
-   * the old servers but now returns an error.
+   * Requests `/` of each untested domain from a new server, and fails the deploy if the response is
+   * worse than that of the old servers.
    */
   async testDomains(): Promise<void> {
     const open = this.#domains.filter(({ name }) => !this.#statuses.has(name))
@@ -170,7 +170,9 @@ export class CanaryCheck {
       const { status, oldStatus = 500 } = await this.#compareOldAndNew(buildRootRequest(domain), domain)
       if (status === undefined) return
       this.#statuses.set(domain.name, status)
-      if (isError({ status }) && oldStatus < 500)
+      // Another service's page, such as a frontend's fallback for `/api`, says nothing about this one.
+      const isComparable = isError({ status }) || domain.oldPool === domain.pool
+      if (isComparable && isWorse(status, oldStatus))
         this.#fail(
           domain.pool,
           describeDifference(
@@ -347,11 +349,12 @@ export class CanaryCheck {
     const version = !this.#rates.has(pool) && isLast ? 'old' : 'new'
     for (let round = 1; ; round++) {
       const status = await this.#sendTestRequest(this.#chooseServer(pool, version), page)
-      if (status === undefined || !isError({ status })) return { status }
+      if (status === undefined || !isWorse(status, 200)) return { status }
       const old = version === 'old' && oldPool === pool ? undefined : this.#chooseServer(oldPool, 'old')
       const oldStatus =
         (await this.#sendTestRequest(old, page)) ?? (await this.#oldStatuses.get(urlOf(page)))
-      if (oldStatus === undefined || oldStatus >= 500 || round === ROUNDS) return { status, oldStatus }
+      if (oldStatus === undefined || !isWorse(status, oldStatus) || round === ROUNDS)
+        return { status, oldStatus }
     }
   }
 
@@ -414,6 +417,12 @@ function buildRootRequest({ name, isHttps }: Domain): TestRequest {
 function matchesHost(domain: Domain, host: string | undefined): boolean {
   const name = splitDomain(domain.name).host
   return host === undefined || host === name || (name.startsWith('*.') && host.endsWith(name.slice(1)))
+}
+
+/** A page or a redirect is better than a refusal such as 404, and a refusal is better than an error. */
+function isWorse(status: number, than: number): boolean {
+  const rank = (each: number) => (isError({ status: each }) ? 2 : Number(each >= 400))
+  return rank(status) > rank(than)
 }
 
 function describeDifference(page: string, { status, oldStatus }: Comparison): string {

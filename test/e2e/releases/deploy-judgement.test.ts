@@ -81,6 +81,18 @@ test(
   },
 )
 
+test('a release fails if its page has become a 404, unless that was accepted (O55)', SLOW, async () => {
+  const { fleet, deploy, untilServing } = await openShop([1])
+  await using _fleet = fleet
+  await deploy('v1', 0)
+  expect(await deploy('v2-missing', 1)).toContain(
+    'answers 404 in the new release, and 200 in the old one',
+  )
+  await untilServing('v1')
+  await deploy('v3-missing', 0, {}, ['--ignore-errors'])
+  await deploy('v4-missing', 0)
+})
+
 test(
   'a renamed service gets no traffic until it passes a test request, and is then judged by requests from clients',
   SLOW,
