@@ -1,3 +1,4 @@
+import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index.ts'
@@ -13,6 +14,8 @@ import type { NodeContext } from './context.ts'
  */
 const BALANCERS_MAX = 16
 const REQUEST_TIMEOUT_MS = 3_000
+/** With less free space than this, the access log may be missing lines. */
+const FREE_BYTES_MIN = 2 ** 20
 
 /**
  * Starts probing the applications' sites. Also adds the API through which another load balancer can ask
@@ -47,11 +50,17 @@ export async function watchSites(
   await watch.load()
   components.add({
     api: {
-      'POST /internal/probe-log': ({ body: { marks, agoMs } }) => ({
+      'POST /internal/probe-log': ({ body: { marks, agoMs } }) => {
         // Search slightly further back than `agoMs`, because this request itself took time to arrive.
-        ...accessLog.findMarkedRequests(marks, clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS),
-        ips: [...listAllInterfaceIps().slice(0, 250), ...(readPublicIps(config.state_dir)?.ips ?? [])],
-      }),
+        const sinceMs = clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS
+        const { seen, isComplete } = accessLog.findMarkedRequests(marks, sinceMs)
+        const ips = [
+          ...listAllInterfaceIps().slice(0, 250),
+          ...(readPublicIps(config.state_dir)?.ips ?? []),
+        ]
+        const { bavail, bsize } = statfsSync(config.state_dir)
+        return { seen, isComplete: isComplete && bavail * bsize >= FREE_BYTES_MIN, ips }
+      },
     },
     alerts: () => watch.alerts(),
     stop: () => stopped.abort(),

@@ -32,6 +32,13 @@ export interface Probe {
    * got a response, and `verifyProbesAgainstLogs` removes them.
    */
   readonly marks?: readonly string[] | undefined
+  /**
+   * True if the page's headers say that a cache stored it. The page then only counts if its request ID,
+   * the second of the `marks`, was logged. `verifyProbesAgainstLogs` removes this field.
+   */
+  readonly isCached?: boolean
+  /** True if the TLS handshake failed, so that no request was sent. */
+  readonly isTlsFailure?: boolean
   /** True if one of the cluster's load balancers logged the request. */
   readonly isOurs?: boolean
 }
@@ -66,9 +73,13 @@ export async function verifyProbesAgainstLogs(
 ): Promise<{ probes: Probe[]; ownIps: string[] }> {
   const seen = new Set<string>()
   const isSeen = ({ marks = [] }: Probe) => marks.some(mark => seen.has(mark))
+  const isPageStale = ({ isCached, marks = [] }: Probe) =>
+    isCached === true && !seen.has(marks[1] ?? '')
   let logs: Awaited<ReturnType<AskForLogs>> = []
   for (const pauseMs of LOG_PAUSES_MS) {
-    const missing = probes.flatMap(probe => (isSeen(probe) ? [] : (probe.marks ?? [])))
+    const missing = probes.flatMap(probe =>
+      isSeen(probe) && !isPageStale(probe) ? [] : (probe.marks ?? []),
+    )
     if (pauseMs > 0 && missing.length === 0) break
     if (pauseMs > 0) await sleep(clock, pauseMs)
     logs = await ask(missing)
@@ -77,13 +88,22 @@ export async function verifyProbesAgainstLogs(
   const haveAllAnswered = logs.length > 0 && logs.every(log => log !== undefined)
   const isComplete = haveAllAnswered && logs.every(log => log?.isComplete)
   const ownIps = logs.flatMap(log => log?.ips ?? [])
-  const judged = probes.map(probe => applyLogEvidence(probe, isSeen(probe), isComplete))
+  const judged = probes.map(probe =>
+    applyLogEvidence(probe, { isSeen: isSeen(probe), isPageStale: isPageStale(probe), isComplete }),
+  )
   if (hasIpv6 || probes.some(probe => isIpv6(probe) && probe.marks)) return { probes: judged, ownIps }
   const knownIps = haveAllAnswered ? ownIps : []
   return { probes: judged.map(probe => inferIpv6Outcome(probe, judged, knownIps)), ownIps }
 }
 
-function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplete: boolean): Probe {
+function applyLogEvidence(
+  { marks, isCached: _, ...probe }: Probe,
+  { isSeen, isPageStale, isComplete }: Record<'isSeen' | 'isPageStale' | 'isComplete', boolean>,
+): Probe {
+  if (isSeen && isPageStale && probe.outcome === 'good') {
+    const result = `${probe.result}, but from a cache, so the application was not asked`
+    return { ...probe, outcome: 'unclear', result, isOurs: true }
+  }
   if (isSeen) return { ...probe, isOurs: true }
   if (marks === undefined || probe.outcome !== 'good') return probe
   const { status = 200, result } = probe
@@ -91,7 +111,7 @@ function applyLogEvidence({ marks, ...probe }: Probe, isSeen: boolean, isComplet
     return {
       ...probe,
       outcome: 'unclear',
-      result: `${result}, but not verified, because a load balancer is not responding or has no access log`,
+      result: `${result}, but not verified, because a load balancer is not responding or is not writing an access log`,
     }
   // The response came from a server outside the cluster. If it is a redirect or a refusal, it doesn't
   // prove that the domain points to the wrong place, because a CDN or proxy in front of the load

@@ -34,14 +34,16 @@ export const SITE_ALERTS: AlertTypes<SiteAlert> = {
     severity: ({ isPartial }) => (isPartial ? 'warning' : 'critical'),
     summary: ({ url, ip, outcome, isPartial }) =>
       say`${url} ${outcome === 'elsewhere' ? 'does not reach this cluster' : 'does not work'}${isPartial ? ifKnown` at ${ip}` : ''}`,
-    next: ({ outcome, isOurs, other }) => {
+    next: ({ outcome, isOurs, isTlsFailure, status, other }) => {
       if (other !== undefined)
         return [say`${other} is answering. To send users there`, shell`muster move-address ${other}`]
       if (isOurs) return "Check the other alerts and the application's log"
-      if (outcome === 'bad')
+      if (isTlsFailure)
+        return 'No request was sent, because the TLS handshake failed. Check the certificate at that address, which belongs to your CDN if you use one'
+      if (outcome === 'bad' && status === undefined)
         return "A server accepted the connection, so check the application's log first, and then the DNS records"
-      return outcome === 'elsewhere'
-        ? 'Point its DNS records, or the origin of its CDN, to a load balancer'
+      return outcome === 'elsewhere' || outcome === 'bad'
+        ? "Point its DNS records, or the origin of its CDN, to a load balancer. If they are right, check that the hosts' firewalls let the CDN connect"
         : 'Its DNS records must point to a load balancer that is running and whose ports are open'
     },
   },

@@ -9,6 +9,8 @@ const AT = { url: SITE.url, ip: '203.0.113.9' }
 const PROBES = {
   ours: { ...AT, outcome: 'good', status: 200, result: '200 OK', marks: ['logged'] },
   stranger: { ...AT, outcome: 'good', status: 200, result: '200 OK', marks: ['not-logged'] },
+  cached: { ...AT, outcome: 'good', result: '200 OK', isCached: true, marks: ['logged', 'old'] },
+  cachedBehindUs: { ...AT, outcome: 'good', result: '200 OK', isCached: true, marks: ['a', 'logged'] },
   refused: { ...AT, outcome: 'blocked', result: 'no connection' },
   unanswered: { ...AT, outcome: 'unclear', result: 'DNS does not answer' },
 } satisfies Record<string, Probe>
@@ -62,4 +64,8 @@ test('behind NAT or without an access log, a load balancer reports the site as u
   const behindNat = await alertsAfter(['refused', 'stranger'], { ips: ['192.168.1.5'] })
   expect(behindNat).toEqual(['site-unverified', 'site-unverified'])
   expect(await alertsAfter(['stranger'], { isComplete: false })).toEqual(['site-unverified'])
+})
+
+test("a page from a CDN's cache doesn't prove that the application works (O62)", async () => {
+  expect(await alertsAfter(['cached', 'cachedBehindUs'])).toEqual(['site-unverified', ''])
 })

@@ -172,12 +172,14 @@ function describeUnverifiedUrl(
  * @param advice What to tell the operator if the request didn't reach the application.
  */
 function describeFailedProbe(
-  { outcome, status, result }: SiteProbe,
+  { outcome, status, result, isTlsFailure }: SiteProbe,
   lacksCertificate: boolean,
   advice: string,
 ): string {
   if (status !== undefined)
     return `it answers ${status === LOOP_STATUS ? `with ${result}` : result}. To see why: muster logs`
+  if (isTlsFailure && !lacksCertificate)
+    return `${result}. Check the certificate at that address, which belongs to your CDN if you use one`
   if (outcome === 'bad' && !lacksCertificate)
     return `${result}. A server accepted the connection, so the application may be hanging. To see why: muster logs`
   return `${result}. ${advice}`

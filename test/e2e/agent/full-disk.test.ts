@@ -1,6 +1,7 @@
 import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { expect, test } from 'vitest'
+import { apiRequest } from '../../../src/cluster/api/index.ts'
 import { get } from '../../../src/sandbox/drivers/get.ts'
 import { Tier } from '../../harness/tier.ts'
 import { eventually, until } from '../../harness/wait.ts'
@@ -57,6 +58,19 @@ test('a replica that starts on a full disk gets space for its log', async () => 
   await tier.exec('sh', '-c', `cat /dev/zero >${state}/filler || :`)
   await tier.ask(agent, 'scale', 'jobs', '2')
   await agent.process.untilOutput('jobs.2: started')
+})
+
+test("a load balancer with a full disk doesn't claim that its access log is complete (O56)", async () => {
+  await using tier = await Tier.open()
+  const state = join(tier.directory, 'lb/s')
+  await tier.exec('sh', '-c', `mkdir -p ${state} && mount -t tmpfs -o size=48m tmpfs ${state}`)
+  const { socket } = tier.balancer()
+  const ask = () =>
+    apiRequest(socket, 'POST /internal/probe-log', { body: { marks: [], agoMs: 1_000 } })
+  await eventually(ask, ({ isComplete }) => isComplete)
+  // The agent frees reserved space for new logs, so keep filling the disk.
+  const fillAndAsk = () => tier.exec('sh', '-c', `cat /dev/zero >>${state}/filler || :`).then(ask)
+  await eventually(fillAndAsk, ({ isComplete }) => !isComplete)
 })
 
 test('a log sink receives the access log even when the disk is full', { tags: 'slow' }, async () => {

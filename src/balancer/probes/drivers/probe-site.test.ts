@@ -1,7 +1,8 @@
 import { once } from 'node:events'
 import { createServer, type OutgoingHttpHeaders } from 'node:http'
-import type { AddressInfo } from 'node:net'
+import { type AddressInfo, createServer as createTcpServer, type Server } from 'node:net'
 import { expect, test } from 'vitest'
+import { SITE_ALERTS } from '../sentences.ts'
 import { probeSite } from './probe-site.ts'
 
 type Application = (path: string, cookie: string | undefined) => [number, OutgoingHttpHeaders?]
@@ -36,4 +37,29 @@ test.for(APPLICATIONS)('%s is %s', async ([, outcome, application]) => {
   const { port } = server.address() as AddressInfo
   const probes = await probeSite(`http://127.0.0.1:${port}`).finally(() => server.close())
   expect(probes).toMatchObject([{ outcome }])
+})
+
+async function probeAt(scheme: string, server: Server) {
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  const { port } = server.address() as AddressInfo
+  const [probe] = await probeSite(`${scheme}://127.0.0.1:${port}`).finally(() => server.close())
+  const { next } = SITE_ALERTS['site-down']
+  return { ...probe, advice: (next as (alert: unknown) => string)(probe) }
+}
+
+test('a failed TLS handshake is blamed on the certificate, not on the application (O59)', async () => {
+  const server = createTcpServer(socket =>
+    socket
+      .on('error', () => undefined)
+      .resume()
+      .end('not TLS'),
+  )
+  expect((await probeAt('https', server)).advice).toContain('Check the certificate at that address')
+})
+
+test("a CDN's own error page suggests the firewall, and its cached page is recognized (O60, O62)", async () => {
+  const respond = (status: number) =>
+    createServer((_, response) => response.writeHead(status, { age: '30' }).end())
+  expect((await probeAt('http', respond(522))).advice).toContain('firewalls let the CDN connect')
+  expect(await probeAt('http', respond(200))).toMatchObject({ outcome: 'good', isCached: true })
 })

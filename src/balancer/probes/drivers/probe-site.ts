@@ -38,7 +38,7 @@ const ADDRESSES_MAX = 8
 const INCONCLUSIVE_TLS_ERROR =
   /UNABLE_TO_(GET_ISSUER|VERIFY_LEAF)|SELF_SIGNED_CERT_IN_CHAIN|CERTIFICATE_REQUIRED/
 
-type ProbeResult = Pick<Probe, 'outcome' | 'result' | 'status'>
+type ProbeResult = Pick<Probe, 'outcome' | 'result' | 'status' | 'isCached' | 'isTlsFailure'>
 
 const ALL_PAGES_REFUSED: ProbeResult = {
   status: 400,
@@ -48,11 +48,11 @@ const ALL_PAGES_REFUSED: ProbeResult = {
 }
 
 class NoResponseError extends Error {
-  readonly outcome: Probe['outcome']
+  readonly probe: ProbeResult
 
-  constructor(outcome: Probe['outcome'], result: string) {
-    super(result)
-    this.outcome = outcome
+  constructor(probe: ProbeResult) {
+    super(probe.result)
+    this.probe = probe
   }
 }
 
@@ -102,7 +102,10 @@ async function probeSiteAtIp(
       signal,
     ).catch((failure: unknown) => {
       if (!(failure instanceof NoResponseError) || url.origin === firstUrl.origin) throw failure
-      throw new NoResponseError(failure.outcome, `${failure.message} after a redirect to ${url.origin}`)
+      throw new NoResponseError({
+        ...failure.probe,
+        result: `${failure.message} after a redirect to ${url.origin}`,
+      })
     })
     ids.push(response.headers['x-request-id'])
     return response
@@ -123,7 +126,7 @@ async function probeSiteAtIp(
       },
       (failure: unknown): ProbeResult =>
         failure instanceof NoResponseError
-          ? { outcome: failure.outcome, result: failure.message }
+          ? failure.probe
           : { outcome: 'bad', result: 'it sent a redirect with an invalid URL or cookie' },
     ),
     mayWake || request(haproxyUrl, ip, '', signal).catch(() => undefined),
@@ -141,6 +144,7 @@ async function probeSiteAtIp(
 function request(url: URL, ip: string | undefined, cookie: string, signal: AbortSignal) {
   return new Promise<ResponseHead>((resolve, reject) => {
     let isConnected = false
+    let isSecured = false
     const headers = {
       host: url.host,
       'user-agent': 'muster',
@@ -151,7 +155,8 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
     const get = url.protocol === 'https:' ? getHttps : getHttp
     const outgoing = get(url, { hostname: ip ?? hostnameOf(url), headers, agent: false, signal })
     const fail = (outcome: Probe['outcome'], result: string) => {
-      reject(new NoResponseError(outcome, result))
+      const isTlsFailure = isConnected && url.protocol === 'https:' && !isSecured
+      reject(new NoResponseError({ outcome, result, ...(isTlsFailure && { isTlsFailure }) }))
       outgoing.destroy()
     }
     const { connect, response, body } = TIMEOUT_MS
@@ -163,7 +168,9 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
       setTimeout(() => fail('bad', `no response in ${response / 1_000} s`), response),
     ]
     outgoing.on('close', () => timers.forEach(clearTimeout))
-    outgoing.on('socket', socket => socket.on('connect', () => (isConnected = true)))
+    outgoing.on('socket', socket =>
+      socket.on('connect', () => (isConnected = true)).on('secureConnect', () => (isSecured = true)),
+    )
     outgoing.on('response', incoming => {
       let bytes = 0
       const end = () => {
@@ -180,6 +187,8 @@ function request(url: URL, ip: string | undefined, cookie: string, signal: Abort
       if (['ENETUNREACH', 'EADDRNOTAVAIL'].includes(code)) fail('unclear', 'there is no route to it')
       else if (code === 'ABORT_ERR') fail('unclear', 'the probe was aborted')
       else if (!isConnected) fail('blocked', `no connection (${code})`)
+      else if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+        fail('bad', 'its certificate is for another domain')
       else fail(INCONCLUSIVE_TLS_ERROR.test(code) ? 'unclear' : 'bad', message)
     })
   })
@@ -199,7 +208,10 @@ function classifyResponse(last: Awaited<ReturnType<typeof followRedirects>>, fir
   const isGood = status < 500 || headers['cf-mitigated'] !== undefined
   const place = url.host + url.pathname === first.host + first.pathname ? '' : ` at ${url.pathname}`
   const result = `${status} ${STATUS_CODES[status] ?? ''}`.trim() + place
-  return { status, outcome: isGood ? 'good' : 'bad', result }
+  const isCached =
+    Number(headers.age) > 0 ||
+    /HIT|STALE/i.test(String([headers['cf-cache-status'], headers['x-cache']]))
+  return { status, outcome: isGood ? 'good' : 'bad', result, ...(isCached && { isCached }) }
 }
 
 function isLocalhostUrl(url: URL): boolean {
