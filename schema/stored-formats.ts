@@ -61,6 +61,8 @@ const any = z.unknown().optional()
 const DECLARED_SERVICE: Record<keyof DeclaredService, z.ZodType> = {
   name: any,
   build: any,
+  buildEnv: any,
+  spa: any,
   domains: any,
   assets: any,
   static: any,

@@ -3,7 +3,7 @@
 #
 # Serves a static site with nginx. SETTINGS is the content of nginx.conf. PREFIXES is a regular expression for the path
 # prefixes in the service's domains, and IMMUTABLE is one for the files that browsers may cache. For the other
-# arguments, see `read_paths` in paths.sh.
+# arguments, see `read_paths` in paths.sh. With `spa: false`, the script is preceded by a line that sets is_multi_page.
 refused_in() {
   case $1 in
   closed) echo '^' ;;
@@ -19,7 +19,7 @@ rm -rf "$run" && mkdir -p "$run" && cd "$run" || exit
 # Like Cloudflare Pages, treat a site without 404.html as a single-page application, and serve index.html for every page
 # that has no file. If the site has a 200.html, serve that file for such pages instead.
 page=/index.html
-[ ! -e "$root/404.html" ] || page=/.none
+if [ -e "$root/404.html" ] || [ -n "${is_multi_page:-}" ]; then page=/.none; fi
 [ ! -e "$root/200.html" ] || page=/200.html
 
 printf %s "$1" >nginx.conf

@@ -67,7 +67,7 @@ export function detectDatabaseKind(text: string): DatabaseKind | undefined {
  */
 export function findDatabaseField(name: string): string | undefined {
   const field =
-    /(?:^|_)(?:DB|DATABASE|DATASOURCE|POSTGRES(?:QL)?|PG|MYSQL|MARIADB|MONGO(?:DB)?|SQL)_?(HOST(?:NAME)?|SERVER|PORT|USER(?:NAME)?|PASS(?:WORD)?|NAME|DB|DATABASE|UR[LI]|DSN|CONNECTION(?:_STRING)?|CLIENT|TYPE|DIALECT|DRIVER|ENGINE)$/.exec(
+    /(?:^|_)(?:DB|DATABASE|DATASOURCE|POSTGRES(?:QL)?|PG|MYSQL|MARIADB|MONGO(?:DB)?|SQL)_{0,2}(HOST(?:NAME)?|SERVER|PORT|USER(?:NAME)?|PASS(?:WORD)?|NAME|DB|DATABASE|UR[LI]|DSN|CONNECTION(?:_STRING)?|CLIENT|TYPE|DIALECT|DRIVER|ENGINE)$/.exec(
       name,
     )?.[1]
   if (/TEST|SHADOW|REDIS|^(CACHE|QUEUE|CABLE)_/.test(name)) return undefined
@@ -268,9 +268,9 @@ export async function addRedis(
 ): Promise<Record<string, string>> {
   const all = Object.entries(variables)
   const isUrl = (name: string, value: string) =>
-    /^rediss?:/.test(value) || (/(REDIS|BROKER)_UR[LI]$/.test(name) && value === '')
+    /^rediss?:/.test(value) || (/(REDIS|BROKER)_+UR[LI]$/.test(name) && value === '')
   const has = (pattern: RegExp) => all.some(([name]) => pattern.test(name))
-  const hasHost = has(/REDIS_(HOST|ADDR)/)
+  const hasHost = has(/REDIS_+(HOST|ADDR)/)
   const isDeclared =
     hasHost ||
     all.some(([name, { value }]) => isUrl(name, value)) ||
@@ -286,7 +286,7 @@ export async function addRedis(
     ([name, { value }]) => /REDIS/.test(name) && /ENABLE|USE_/.test(name) && /^(false|0)$/i.test(value),
   )
   if (isOff) return {}
-  const lacksPassword = hasHost && !has(/REDIS_PASS/)
+  const lacksPassword = hasHost && !has(/REDIS_+PASS/)
   const warning = lacksPassword
     ? ' The application has no setting for a Redis password, so other applications on these hosts could use that server too.'
     : ''
@@ -305,7 +305,7 @@ export async function addRedis(
       'exec docker-entrypoint.sh redis-server --appendonly yes --requirepass "$PASSWORD"',
     ],
     port: 6379,
-    ports: has(/REDIS_HOST/) && !has(/REDIS_PORT/) ? ['6379:6379'] : undefined,
+    ports: has(/REDIS_+HOST/) && !has(/REDIS_+PORT/) ? ['6379:6379'] : undefined,
     volumes: ['redis:/data'],
     env: { PASSWORD: password },
   }
@@ -316,7 +316,7 @@ export async function addRedis(
   const env = all.flatMap(([name, { value }]) => {
     const text = isUrl(name, value)
       ? url + (/\/\d+$/.exec(value)?.[0] ?? '')
-      : fields[/REDIS_([A-Z]{4})/.exec(name)?.[1] ?? '']
+      : fields[/REDIS_+([A-Z]{4})/.exec(name)?.[1] ?? '']
     return text === undefined ? [] : [[name, text]]
   })
   return {

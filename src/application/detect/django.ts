@@ -127,7 +127,6 @@ async function addProductionSettings(
     "    MIDDLEWARE = ['whitenoise.middleware.WhiteNoiseMiddleware', *MIDDLEWARE]",
     "if 'LOGGING' not in globals():  # without DEBUG, Django only mails its errors",
     "    LOGGING = {'version': 1, 'disable_existing_loggers': False,",
-    "               'loggers': {'django.security.DisallowedHost': {'level': 'CRITICAL'}},",
     "               'handlers': {'log': {'class': 'logging.StreamHandler'}}, 'root': {'handlers': ['log']}}",
     uploads === 'no' ? [] : `MEDIA_ROOT = os.path.abspath('${media}')`,
     uploads === 'public' ? "MEDIA_URL = '/media/'" : [],

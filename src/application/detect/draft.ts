@@ -127,6 +127,8 @@ export class DraftConfig {
   /** Maps each path to the name of the volume that was created for it. */
   readonly #volumes = new Map<string, string>()
   readonly #comments = new Map<string, string>()
+  /** The `NAME: value` lines that are suggested for each owner's `env`. */
+  readonly #suggestions = new Map<string, string[]>()
 
   constructor(site: Site, client: ClientMachine) {
     this.site = site
@@ -241,6 +243,12 @@ export class DraftConfig {
     if (text) this.#comments.set(`${service} ${key}`, text.replace(/\s+/g, ' '))
   }
 
+  /** Adds a variable to a comment at the end of the file, from which the user can copy it. */
+  suggestVariable(owner: string, name: string, value: string): void {
+    const line = `${name}: ${/^[\w./-]+$/.test(value) ? value : JSON.stringify(value)}`
+    this.#suggestions.set(owner, [...(this.#suggestions.get(owner) ?? []), line])
+  }
+
   text(): string {
     const document = new Document(
       {
@@ -269,6 +277,11 @@ export class DraftConfig {
     const head = [...[...this.open].map(point => `OPEN: ${point}`), ...this.notes]
     if (head.length > 0)
       document.commentBefore = head.map(line => ` ${line.replace(/\s+/g, ' ')}`).join('\n')
+    const suggestions = [...this.#suggestions].flatMap(([owner, lines]) => [
+      ` The example file for ${owner.replace(/\s+/g, ' ')} also has these development values. Copy the ones that you need into env:`,
+      ...lines.map(line => `   ${line}`),
+    ])
+    if (suggestions.length > 0) document.comment = suggestions.join('\n')
     return document.toString({ lineWidth: 0, flowCollectionPadding: false })
   }
 }

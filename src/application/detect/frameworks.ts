@@ -58,6 +58,8 @@ const NODE_SERVERS = [
   '@react-router/serve',
   '@remix-run/serve',
 ]
+/** The tools in `STATIC_OUTPUT_DIRECTORIES` that write a file for each page. */
+const MULTI_PAGE_TOOLS = ['@docusaurus/core', '@11ty/eleventy', 'gatsby']
 /** Maps other static site generators to their output directories. */
 const STATIC_OUTPUT_DIRECTORIES: Readonly<Record<string, string>> = {
   'react-scripts': 'build',
@@ -258,7 +260,7 @@ const FRAMEWORKS: readonly Framework[] = [
       const command = isOwn ? scriptCommand(project, 'start') : 'next start'
       return planNodeApplication(
         project,
-        isStatic ? { static: 'out' } : { command, assets: '.next/static' },
+        isStatic ? { static: 'out', spa: false } : { command, assets: '.next/static' },
       )
     },
   },
@@ -316,7 +318,8 @@ const FRAMEWORKS: readonly Framework[] = [
     libraries: ['astro'],
     plan(project) {
       const config = readToolConfig(project, 'astro')
-      if (!/^\s*adapter:/m.test(config)) return planNodeApplication(project, { static: 'dist' })
+      if (!/^\s*adapter:/m.test(config))
+        return planNodeApplication(project, { static: 'dist', spa: false })
       const isStandalone = config.includes('@astrojs/node') && config.includes('standalone')
       return {
         ...planNodeApplication(project, {
@@ -390,6 +393,7 @@ const FRAMEWORKS: readonly Framework[] = [
     plan: project =>
       planNodeApplication(project, {
         static: node.libraries(project).flatMap(name => STATIC_OUTPUT_DIRECTORIES[name] ?? [])[0],
+        spa: node.libraries(project).some(name => MULTI_PAGE_TOOLS.includes(name)) ? false : undefined,
       }),
   },
   {
@@ -429,7 +433,10 @@ const FRAMEWORKS: readonly Framework[] = [
       project.has('package.json') || project.findFirstExisting('Procfile', 'Cargo.toml', '_config.yml')
         ? undefined
         : {
-            web: { static: project.has('index.html') ? '.' : 'public' },
+            web: {
+              static: project.has('index.html') ? '.' : 'public',
+              spa: project.findPaths(/\.html$/).length > 1 ? false : undefined,
+            },
             unknown: {
               command:
                 project.findPaths(/\.(sql|db|sqlite3?|py|rb|go)$/).length > 0 &&
@@ -540,9 +547,15 @@ function planNodeApplication(project: Project, web: Service): Plan {
   }
   const schema = project.readText(...project.findPaths(/\.prisma$/))
   const hasPrisma = schema !== '' && node.libraries(project).includes('prisma')
+  // Node refuses to start if this file is missing, although `env` provides the variables.
+  const needsEnvFile =
+    !project.has('.env') &&
+    Object.values(scripts).some(script => /--env-file[= ](\.\/)?\.env(\s|$)/.test(script))
   const prismaMigration = project.has('prisma/migrations') ? 'prisma migrate deploy' : 'prisma db push'
   return {
-    generate: hasPrisma && 'prisma generate',
+    generate: [hasPrisma && 'prisma generate', needsEnvFile && 'touch .env']
+      .filter(Boolean)
+      .join(' && '),
     build: [scripts['build'] && scriptCommand(project, 'build')],
     unknown: { build: !scripts['build'] && 'package.json has no "build" script.' },
     web,

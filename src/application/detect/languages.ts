@@ -35,6 +35,12 @@ const PYTHON_C = ['build-essential', 'python3-dev']
 const REQUIREMENTS = ['requirements/production.txt', 'requirements/prod.txt', 'requirements.txt']
 
 export const node: Language = {
+  // Muster supervises the process itself, and two copies of pm2 would share their list of processes.
+  inProcfile: command =>
+    command.replace(
+      /^(?:npx )?pm2(?:-runtime)?(?: start)? (?!\S*(?:ecosystem|config))(\S+\.[cm]?js)(?: --no-daemon| -i \S+| --name \S+)*$/,
+      'node $1',
+    ),
   runtime: 'node',
   isUsed: project => project.has('package.json'),
   libraries: ({ manifest }) => Object.keys({ ...manifest.dependencies, ...manifest.devDependencies }),

@@ -102,13 +102,18 @@ export async function resolveDatabaseEnvAndData(
     ...typed,
     ...places.env,
   }
-  const env = await buildProductionEnv(service, variables, decided, draft)
+  const env = await buildProductionEnv(service, variables, decided, draft, isIndependentOfServers)
   const paths = [
     ...(plan.data?.(database) ?? []),
     ...places.paths.filter(path => !containsSourceCode(project, path)),
   ].map(path => posix.normalize(path).replace(/\/$/, ''))
   const hasData = paths.length > 0 || Object.values(env).some(text => text.includes('${DATA_DIR}'))
   return { database, env, portVariable, data: hasData ? [...new Set(paths)] : undefined }
+}
+
+/** Returns false for a variable that makes the application use the database or Redis that Muster starts. */
+function isIndependentOfServers(name: string, value: string): boolean {
+  return findDatabaseField(name) === undefined && !/^(database|redis)$/.test(value)
 }
 
 /**

@@ -60,7 +60,7 @@ test('a domain with subdomains gets a wildcard route too, and the user is asked 
   const { web, open, text } = await offerFor(DJANGO, undefined, {}, { ...SITE, hasSubdomains: true })
   expect(web).toMatchObject({
     domains: ['shop.example.org', '*.shop.example.org'],
-    env: { ALLOWED_HOSTS: '.shop.example.org' },
+    env: { ALLOWED_HOSTS: '${MUSTER_DOMAINS}' },
   })
   expect(open).toMatch(/^A certificate .* Assumed: dns-hook.sh$/)
   expect(text).toContain('dns_hook: ./dns-hook.sh')
@@ -218,7 +218,7 @@ test.each([
 
 test.each([
   [{ 'pom.xml': '', Procfile: 'web: java -jar target/a.jar' }, /java: [^]*build: mvn /],
-  [{ ...GO, Procfile: 'web: shop' }, /-o bin\/ \.\/\.\.\.\n.*PATH="\$PWD\/bin:\$PATH" shop/],
+  [{ ...GO, Procfile: 'web: shop' }, /-o bin\/ \.\/\.\.\.\n[^]*PATH="\$PWD\/bin:\$PATH" shop/],
   [{ Gemfile: '', Procfile: 'web: rake up && puma' }, /bundle exec rake up && bundle exec puma/],
   [{ ...FLASK, Procfile: 'web: gunicorn app:app' }, /FORWARDED_ALLOW_IPS/],
   [

@@ -88,6 +88,11 @@ export async function proposeApplication(
   await chosen.add()
   for (const part of parts)
     if (chosen.builds && part.plan.check) await draft.warn(debugModeWarning(part))
+  for (const [name, { command }] of Object.entries(draft.services))
+    if (chosen.kind === 'code' && /\bpm2\b/.test(String(command)))
+      await draft.warn(
+        `${name} starts pm2, but Muster supervises its processes itself. Change its command to start your script with node, as described in the guide "Coming from pm2".`,
+      )
   if (draft.site.hasSubdomains) await addSubdomains(project, draft)
   recordDraftProblems(draft)
 }

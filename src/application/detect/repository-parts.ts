@@ -24,6 +24,7 @@ import {
   askMigrationCommand,
   resolveDatabaseEnvAndData,
 } from './needs.ts'
+import { proposeBuildEnv } from './build-env.ts'
 import type { DetectedApp } from './plan.ts'
 import type { Project } from './project.ts'
 import { buildProductionEnv } from './variables.ts'
@@ -52,6 +53,8 @@ const ROLES = {
   worker: 'runs in the background, and gets no requests',
   none: 'is left out',
 }
+const BUILD_ENV_COMMENT =
+  'The build only gets these variables from env. Changing another one needs no build.'
 export const DATA_COMMENT =
   'This data survives deploys and is backed up. It ties the service to one host.'
 type Role = keyof typeof ROLES
@@ -157,7 +160,13 @@ export async function addDetectedApps(
     Number('static' in plan.web && !!findWorkspaceRoot(project))
   const running = used.filter(part => !helpers.includes(part)).sort((a, b) => isLate(a) - isLate(b))
   const envOfPages = async (part: DetectedApp) =>
-    buildProductionEnv(describePart(part), readDeclaredVariables(part, draft).declared, {}, draft)
+    buildProductionEnv(
+      describePart(part),
+      readDeclaredVariables(part, draft).declared,
+      {},
+      draft,
+      () => true,
+    )
   const shared: Record<string, string> = {}
   for (const part of helpers.filter(({ project }) => project.path !== running[0]?.project.path))
     Object.assign(shared, await envOfPages(part))
@@ -176,6 +185,7 @@ export async function addDetectedApps(
     )
     const isFirst = part === running[0]
     service['build'] = await askBuildCommand(name, part, isFirst ? helpers : [], done, draft)
+    service['build_env'] = undefined // keeps the setting's place in the file
     Object.assign(service, await askStartSettings(name, part, draft))
     const domains =
       role === 'worker'
@@ -193,6 +203,11 @@ export async function addDetectedApps(
     // The service that builds a workspace needs the environment variables of all the workspace's parts.
     if (findWorkspaceRoot(project) !== undefined && (builder ??= service) !== service)
       builder['env'] = unlessEmpty({ ...(service['env'] as object), ...(builder['env'] as object) })
+  }
+  for (const [name, service] of Object.entries(draft.services)) {
+    if ('static' in service) continue // its variables are only for the build
+    service['build_env'] = proposeBuildEnv(service, used)
+    draft.comment(name, 'build_env', BUILD_ENV_COMMENT)
   }
   addRuntimes(used, draft)
 }

@@ -2,6 +2,7 @@
 import { posix } from 'node:path'
 import { DockerfileParser } from 'dockerfile-ast'
 import { parseEnvFile } from '../../base/tools/index.ts'
+import { DOMAINS_VARIABLE } from '../file/file.ts'
 import { type DraftConfig, type Site, unlessEmpty, splitAnswer } from './draft.ts'
 import type { Project } from './project.ts'
 
@@ -16,6 +17,8 @@ export interface Variable {
   /** True if the environment variable is declared as a secret for which any random value works. */
   readonly isGenerated?: boolean
   readonly isRequired?: boolean
+  /** True if the value comes from an example file, such as `.env.example`, and no tracked file sets it. */
+  readonly isExample?: boolean
 }
 export type Variables = Record<string, Variable>
 
@@ -99,7 +102,11 @@ export function readEnvFileVariables(
   return Object.fromEntries(
     all.map(([key, value]) => [
       key,
-      { value, isPrivate: isUntracked && examples.every(file => file[key] !== value) },
+      {
+        value,
+        isPrivate: isUntracked && examples.every(file => file[key] !== value),
+        isExample: examples.some(file => file[key] === value) && (isUntracked || !(key in own)),
+      },
     ]),
   )
 }
@@ -152,14 +159,18 @@ export function readAppJsonVariables(project: Project): Variables {
  * where necessary. Secrets that are published in the repository are never used as values.
  * @param owner What the environment variables belong to, as it is named in the question to the user.
  * @param decided Entries of `env` that are already decided. They override the declared values.
+ * @param mayBeLeftOut Returns true for a variable whose example value is only suggested in a comment,
+ *   unless Muster has a production value for it.
  */
 export async function buildProductionEnv(
   owner: string,
   variables: Variables,
   decided: Readonly<Record<string, string>>,
   draft: DraftConfig,
+  mayBeLeftOut: (name: string, value: string) => boolean = () => false,
 ): Promise<Record<string, string>> {
   const env = { ...decided }
+  const suggested = new Set<string>()
   const settable: Record<string, string> = {}
   for (const [name, variable] of Object.entries(variables)) {
     if (name in env) continue
@@ -176,7 +187,7 @@ export async function buildProductionEnv(
     else if (isRequired && productionValue === '')
       env[name] = await askForVariableValue(name, value, draft)
     else {
-      env[name] = escapeDollarSigns(productionValue)
+      env[name] = followDomains(name, productionValue, draft.site) ?? escapeDollarSigns(productionValue)
       settable[name] = secret || URL_PASSWORD.test(value) ? name : `${name}=${productionValue}`
     }
   }
@@ -185,13 +196,15 @@ export async function buildProductionEnv(
   const chosen = splitAnswer(unlessEmpty(settable) ? await draft.ask(question, false) : '')
   const random: string[] = []
   for (const name of Object.keys(settable)) {
-    const { value = '' } = variables[name] ?? {}
+    const { value = '', isExample, isRequired } = variables[name] ?? {}
     const before = env[name] ?? ''
+    const isUnchanged = before === escapeDollarSigns(value) && !URL_PASSWORD.test(value)
     if (chosen.includes(name)) env[name] = await askForVariableValue(name, value, draft)
     // Generate a login password even if its declared value is empty, because an empty password may let
     // everyone in. Other empty secrets stay empty, because that usually just turns a feature off.
     else if (isSecret(name, value) && (value !== '' || LOGIN_PASSWORD.test(name)))
       env[name] = draft.generateSecret(name, value)
+    else if (isExample && !isRequired && isUnchanged && mayBeLeftOut(name, value)) suggested.add(name)
     else
       env[name] = before.replace(URL_PASSWORD, password =>
         password.includes('${') ? password : draft.generateSecret(`${name}_PASSWORD`),
@@ -203,6 +216,10 @@ export async function buildProductionEnv(
       `These environment variables get random values, which you can read and change in .env.muster: ${random.join(', ')}.`,
     )
   expandReferences(env, decided)
+  for (const name of suggested) {
+    draft.suggestVariable(owner, name, env[name] ?? '')
+    delete env[name]
+  }
   return env
 }
 
@@ -231,6 +248,12 @@ export async function askForVariableValue(
     }),
     draft,
   )
+}
+
+/** Returns a value for a list such as `ALLOWED_HOSTS` that also has the domains that are added later. */
+function followDomains(name: string, value: string, { domain, hostname }: Site): string | undefined {
+  if (!name.endsWith('ALLOWED_HOSTS') || value.replace(/^\./, '') !== hostname) return undefined
+  return `${domain === '*' ? `${hostname},` : ''}\${${DOMAINS_VARIABLE}}`
 }
 
 /**

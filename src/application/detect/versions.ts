@@ -85,27 +85,31 @@ const PREFERENCE_READERS: Readonly<Record<LanguageName, readonly Reader[]>> = {
       toMinorVersion(resolveNvmAlias(text)),
     ),
     ['package.json', (_, { manifest }) => [toMinorVersion(manifest.volta?.node)]],
+    createImageReader('node'),
     ['package-lock.json', (_, directory) => readDependencyNodeRanges(directory)],
     ['pnpm-lock.yaml', text => text.match(/(?<=engines: \{node: ')>= ?\d+(?=[\d.]*')/g) ?? []],
   ],
   bun: [
     ...createVersionFileReaders('bun', ['.bun-version']),
     createPatternReader('package.json', /"packageManager":\s*"bun@([\d.]+)/),
+    createImageReader('bun'),
   ],
   python: [
     ...createVersionFileReaders('python', ['.python-version', 'runtime.txt']),
-    createPatternReader('Dockerfile', /^FROM\s+python:([\d.]+)/im),
+    createImageReader('python'),
     createPatternReader('Pipfile', /^python_(?:full_)?version\s*=\s*["']([\d.]+)/m),
   ],
   ruby: [
     ...createVersionFileReaders('ruby', ['.ruby-version']),
     createPatternReader('Gemfile.lock', /^RUBY VERSION\s+ruby (\S+)/m),
+    createImageReader('ruby'),
   ],
-  go: createVersionFileReaders('go(?:lang)?', []),
+  go: [...createVersionFileReaders('go(?:lang)?', []), createImageReader('golang')],
   java: [
     ...createVersionFileReaders('java', ['.java-version'], parseJavaVersion),
     createPatternReader('.sdkmanrc', /^java\s*=\s*(\S+)/m, parseJavaVersion),
     createPatternReader('system.properties', /^java\.runtime\.version\s*=\s*(\S+)/m, parseJavaVersion),
+    createImageReader('eclipse-temurin|openjdk|amazoncorretto', parseJavaVersion),
     // Prefer the oldest LTS version that is new enough, because compiler plugins such as Lombok fail on
     // a Java version that is newer than they are.
     createPatternReader('pom.xml', POM, least =>
@@ -190,6 +194,23 @@ function withParentDirectories(directory: Project): Project[] {
   return /^[./]/.test(directory.path)
     ? [directory]
     : [directory, ...withParentDirectories(directory.forDirectory('..'))]
+}
+
+/** Reads the version in the tag of a Dockerfile's base image. The tag may come from an `ARG`. */
+function createImageReader(
+  images: string,
+  convert: (text: string) => string | undefined = toMinorVersion,
+): Reader {
+  const from = new RegExp(
+    `^FROM\\s+(?:--\\S+\\s+)?(?:\\S+/)?(?:${images}):(?:([\\d.]+)|\\$\\{?(\\w+))`,
+    'im',
+  )
+  const read = (text: string) => {
+    const [, written, argument] = from.exec(text) ?? []
+    const version = written ?? new RegExp(`^ARG\\s+${argument}=["']?([\\d.]+)`, 'm').exec(text)?.[1]
+    return version === undefined ? [] : [convert(version)]
+  }
+  return ['Dockerfile', read]
 }
 
 function createPatternReader(

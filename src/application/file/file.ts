@@ -39,6 +39,8 @@ export const APPLICATION_FILE = 'muster.yaml'
  * machine.
  */
 export const VARIABLES_FILE = '.env.muster'
+/** The variable for which a deploy substitutes the application's host names. */
+export const DOMAINS_VARIABLE = 'MUSTER_DOMAINS'
 
 const destination = line.regex(/^[^\s-]\S*$/, 'must be an SSH destination, such as root@203.0.113.10')
 const destinations = listOf('must be a host', destination)
@@ -143,6 +145,14 @@ export const APPLICATION_KEYS = {
     .describe(
       "How to build the service: either a command, which runs on one host with the service's environment variables, or a Dockerfile.",
     ),
+  build_env: listOf(
+    'must be the name of an environment variable',
+    text.regex(/^(\w+\*?|\*)$/, 'must be a name, or a prefix followed by *, such as VITE_*'),
+  )
+    .optional()
+    .describe(
+      'The [environment variables that the build command gets](../guides/environment-variables.md#change-a-variable-without-a-build), each as a name or as a prefix followed by `*`. Changing any other variable needs no new build. Default: all of them.',
+    ),
   domains: listOf('must be a domain', line)
     .optional()
     .describe(
@@ -151,6 +161,12 @@ export const APPLICATION_KEYS = {
   static: repositoryPath
     .optional()
     .describe('A directory that nginx serves as a static site. Use it instead of `command`.'),
+  spa: z
+    .boolean('must be true or false')
+    .optional()
+    .describe(
+      'Whether a `static` site without a `404.html` is a single-page application, which gets `index.html` for every page that has no file. With `false`, such a page answers 404. Default: `true`.',
+    ),
   php: repositoryPath
     .optional()
     .describe(
@@ -376,9 +392,11 @@ export function readApplication(
     const read = {
       name,
       build,
+      buildEnv: given.build_env,
       domains: domains?.map(respellDomain),
       assets,
       static: given.static,
+      spa: given.spa,
       php,
       data,
       publicData: given.public_data,
@@ -435,6 +453,13 @@ export function readApplication(
 export function hasData({ data, settings }: Pick<ApplicationService, 'data' | 'settings'>): boolean {
   const isSingle = settings.scale === undefined && settings.schedule === undefined
   return data !== undefined || (isSingle && listWritableVolumes(settings).length > 0)
+}
+
+/** Returns true if a service has a build command, and that command gets this environment variable. */
+export function isBuildVariable({ build, buildEnv = ['*'] }: DeclaredService, name: string): boolean {
+  const matches = (pattern: string) =>
+    pattern.endsWith('*') ? name.startsWith(pattern.slice(0, -1)) : name === pattern
+  return typeof build === 'string' && buildEnv.some(matches)
 }
 
 /** Returns the named volumes and the bind mount sources that a service writes to. */

@@ -30,6 +30,7 @@ import { isRecord } from '../../config/settings.ts'
 import {
   toHostLabel,
   findPoolName,
+  isBuildVariable,
   mapSecretsToPaths,
   type ApplicationSpec,
   type ApplicationService,
@@ -270,12 +271,15 @@ export function listBuildCommands(application: ApplicationSpec, stateDir: string
   for (const service of application.services) {
     const { build: command } = service
     if (typeof command !== 'string') continue
+    const variables = Object.entries(service.settings.env ?? {})
+    const given = variables.filter(([name]) => isBuildVariable(service, name))
+    const forBuild = { ...service, settings: { ...service.settings, env: Object.fromEntries(given) } }
     const {
       cwd = '',
       env,
       cloud_metadata: cloudMetadata,
       host_paths: paths = [],
-    } = buildServiceSettings({ ...application, commit: undefined }, service, stateDir, part => part)
+    } = buildServiceSettings({ ...application, commit: undefined }, forBuild, stateDir, part => part)
     const hostPaths = paths.length > 0 ? [paths].flat() : undefined
     if (!commands.has(`${cwd} ${command}`))
       commands.set(`${cwd} ${command}`, {

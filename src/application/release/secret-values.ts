@@ -10,7 +10,7 @@ import type {
   ReleasedService,
   Sections,
 } from '../../replicas/applications/schema.ts'
-import { collectStrings } from '../file/file.ts'
+import { collectStrings, isBuildVariable } from '../file/file.ts'
 import { hashService, saltedHash, withoutBalancerSections } from './origin.ts'
 import { BALANCER_SECTIONS, chooseReleasePartForSecrets } from './release.ts'
 
@@ -42,7 +42,7 @@ export function withCurrentSecrets(earlier: Origin, current: Origin) {
     old: T,
     now: Values,
     isSecret: typeof isSecretValue,
-    isBuilt = false,
+    isBuilt = (_name: string) => false,
   ): T => {
     const changed = Object.entries(now ?? {}).filter(
       ([name, value]) =>
@@ -51,13 +51,16 @@ export function withCurrentSecrets(earlier: Origin, current: Origin) {
         old[name] !== value &&
         [old[name], value].some(each => isSecret(name, each, secrets)),
     )
-    for (const [name] of changed) for (const names of isBuilt ? [kept, built] : [kept]) names.add(name)
+    for (const [name] of changed)
+      for (const names of isBuilt(name) ? [kept, built] : [kept]) names.add(name)
     return changed.length === 0 ? old : { ...old, ...Object.fromEntries(changed) }
   }
   const services = earlier.services.map(service => {
     const old = service.written
     const now = current.services.find(({ name }) => name === service.name)?.written
-    const env = merge(old.settings.env, now?.settings.env, isSecretValue, typeof old.build === 'string')
+    const env = merge(old.settings.env, now?.settings.env, isSecretValue, name =>
+      isBuildVariable(old, name),
+    )
     const files = merge(old.secrets, now?.secrets, () => true)
     if (env === old.settings.env && files === old.secrets) return service
     const written = { ...old, secrets: files, settings: { ...old.settings, env } }

@@ -7,6 +7,7 @@ import {
   describeReadFailure,
   formatSpellingHint,
   hasCode,
+  hostOf,
   parseEnvFile,
   respellDomain,
 } from '../../base/tools/index.ts'
@@ -42,6 +43,7 @@ import { toAddressVariableNames, hasAddress } from '../file/addresses.ts'
 import {
   type ApplicationService,
   type ApplicationSpec,
+  DOMAINS_VARIABLE,
   POOL_KEYS,
   findPoolName,
   collectStrings,
@@ -64,7 +66,7 @@ export interface UnsetVariable {
 }
 
 /** The variables that an env file may refer to without defining them, because a deploy sets them. */
-export const DEFERRED_NAME = /^(DATA_DIR|\w+_SERVICE_(HOST|PORT))$/
+export const DEFERRED_NAME = /^(DATA_DIR|MUSTER_DOMAINS|\w+_SERVICE_(HOST|PORT))$/
 
 const PASSWORD_LENGTH_MIN = 12
 const ANY_HOST = { ip: '10.0.0.1', stateDir: '/var/lib/muster', isBalancer: true }
@@ -106,6 +108,7 @@ export function withSecrets(
   // `buildServiceSettings` replace them later, once the hosts are known.
   const deferredNames = [
     'DATA_DIR',
+    DOMAINS_VARIABLE,
     ...application.services.filter(hasAddress).flatMap(toAddressVariableNames),
   ]
   const substitutions = new Proxy(variables, {
@@ -173,6 +176,10 @@ export function withSecrets(
       report(at('secrets'), 'DATA_DIR and service addresses can only be used in "env"')
     return { ...service, domains, secrets: files, settings: { ...others, env: all } }
   })
+  const hostNames = listHostNames(services)
+  for (const { env } of services.map(({ settings }) => settings))
+    for (const [name, text] of Object.entries(env))
+      env[name] = text.replaceAll(`\${${DOMAINS_VARIABLE}}`, hostNames)
   checkPaths(application, report)
   checkVolumeConflicts(services, report)
   const sections = mergePoolSettings(application, report, (key, value, path) => {
@@ -222,6 +229,12 @@ export function withSecrets(
       buildHostRelease(complete, host, hosts, part => part),
     )
   return { application: complete, unset }
+}
+
+/** Lists the services' host names with commas. As in Django and Rails, `.a.org` stands for `*.a.org`. */
+function listHostNames(services: readonly ApplicationService[]): string {
+  const names = services.flatMap(({ domains = [] }) => domains.map(hostOf))
+  return [...new Set(names)].flatMap(name => name.replace(/^\*/, '') || []).join()
 }
 
 /**
@@ -278,6 +291,9 @@ function checkService(
   checkDataSettings(service, server, report)
   if (image !== undefined && build !== undefined)
     report('build', '"build" and "image" cannot be used together')
+  if (service.spa !== undefined && server !== 'static') report('spa', 'needs "static"')
+  if (service.buildEnv !== undefined && typeof build !== 'string')
+    report('build_env', 'needs a "build" command. A Dockerfile only gets the values in build.args')
   if (!isContainer(service) && (command ?? server) === undefined)
     report(
       '',

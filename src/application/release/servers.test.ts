@@ -127,6 +127,12 @@ test('a single-page application serves index.html for any page, but responds wit
   expect(await ask('/.env', 'text/html')).toBe('404')
 })
 
+test('with spa: false, a missing page answers 404 (P48)', { tags: 'system' }, async () => {
+  const { ask } = await serve(SITE, { spa: false })
+  expect(await ask('/orders/7', 'text/html')).toMatch(/^404/)
+  expect(await ask('/about', 'text/html')).toBe('200 about')
+})
+
 test('a site with a 404.html serves it for missing pages', { tags: 'system' }, async () => {
   const { ask } = await serve({ ...SITE, '404.html': 'lost' })
   expect(await ask('/orders/7', 'text/html')).toBe('404 lost')

@@ -35,7 +35,7 @@ export function buildWebServerCommand(
   const bash = (name: 'php' | 'static', settings: keyof ServerFiles, ...args: string[]) => [
     'bash',
     '-c',
-    files?.[`${name}.sh`] ?? '',
+    (service.spa === false ? 'is_multi_page=1\n' : '') + (files?.[`${name}.sh`] ?? ''),
     name,
     files?.[settings] ?? '',
     ...args,

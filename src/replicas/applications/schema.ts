@@ -114,9 +114,11 @@ export type SavedApplication = z.output<typeof SavedApplication>
 export interface DeclaredService {
   readonly name: string
   readonly build: string | DockerBuild | undefined
+  readonly buildEnv?: readonly string[] | undefined
   readonly domains: readonly string[] | undefined
   readonly assets: string | undefined
   readonly static?: string | undefined
+  readonly spa?: boolean | undefined
   readonly php?: string | undefined
   readonly data?: true | readonly string[] | undefined
   readonly publicData?: readonly string[] | undefined
