@@ -32,6 +32,8 @@ export const login = signal<Login>()
  * undefined while the dashboard is logged in or logging in.
  */
 export const loginError = signal<string>()
+/** Why the last login link failed, if the dashboard uses an earlier key instead. Otherwise empty. */
+export const linkError = signal('')
 export const contact = signal<ConnectionState>('connecting')
 /** The time of the agent's last event. */
 export const nowMs = signal(0)

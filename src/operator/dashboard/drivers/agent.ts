@@ -2,7 +2,7 @@
 import { effect } from '@preact/signals'
 import type { ResponseOf, ClientRequestOf, EndpointFor, Login } from '../../../cluster/api/index.ts'
 import { toRawRequest } from '../../../cluster/api/raw-request.ts'
-import { contact, isVisible, liveReport, login, loginError } from '../state.ts'
+import { contact, isVisible, linkError, liveReport, login, loginError } from '../state.ts'
 import { toDisplayText, moveAttributionsToEnd } from '../formatting.ts'
 
 /**
@@ -25,19 +25,27 @@ export class AgentError extends Error {
 
 /** Exchanges the one-time code of a login link for a key. Without a valid code, uses the stored key. */
 export async function logIn(code: string | null): Promise<void> {
-  let problem = ''
-  if (code !== null)
-    await callApi('POST /v1/login', {}, { headers: { authorization: `Bearer ${code}` } }).then(
-      storeLogin,
-      (failure: AgentError) =>
-        (problem =
-          failure.status === 401
-            ? 'This link does not work. A link works only once, and only for ten minutes.'
-            : `Login failed: ${failure.message}. Open the link again.`),
-    )
+  const problem = code === null ? '' : await exchangeCode(code)
   const stored = sessionStorage.getItem(LOGIN_STORAGE_KEY) ?? localStorage.getItem(LOGIN_STORAGE_KEY)
   login.value = stored === null ? undefined : (JSON.parse(stored) as Login)
   loginError.value = stored === null ? problem : undefined
+  linkError.value = stored === null ? '' : problem
+}
+
+/** Stores the key for a login code. Returns why that failed, or an empty string. */
+async function exchangeCode(code: string): Promise<string> {
+  // Encode the code, because `fetch` rejects a header with a character such as `…` in the same way as
+  // it reports a network failure.
+  const headers = { authorization: `Bearer ${encodeURIComponent(code)}` }
+  try {
+    storeLogin(await callApi('POST /v1/login', {}, { headers }))
+    return ''
+  } catch (failure) {
+    const { status, message } = failure as AgentError
+    return status === 401
+      ? 'This link does not work. A link works only once, and only for ten minutes. If it is new, check that you copied all of it.'
+      : `Login failed: ${message}. Open the link again.`
+  }
 }
 
 /**

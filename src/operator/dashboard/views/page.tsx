@@ -9,6 +9,7 @@ import {
   contact,
   isDark,
   matchesSearch,
+  linkError,
   liveReport,
   login,
   opened,
@@ -39,6 +40,7 @@ export function Page() {
     <div class={timeClass}>
       <TopBar />
       <main>
+        <LinkError />
         <Summary />
         {shown && <Body report={shown} />}
       </main>
@@ -145,6 +147,20 @@ function LoginInstructions() {
       <p>Run this on the load balancer, and open the link that it prints:</p>
       <pre>muster dashboard</pre>
     </main>
+  )
+}
+
+function LinkError() {
+  if (linkError.value === '') return null
+  const key = login.value?.role === 'viewer' ? 'read-only key' : 'key'
+  return (
+    <p class="link-error look" role="alert">
+      {linkError.value} This page uses the {key} that your browser already had. For a new link, run{' '}
+      <code>muster dashboard</code>.{' '}
+      <button type="button" class="more" onClick={() => (linkError.value = '')}>
+        Dismiss
+      </button>
+    </p>
   )
 }
 
