@@ -31,6 +31,7 @@ export const Alert = z
     summary: text.describe('A short description of the alert, such as `web keeps crashing on web-2`.'),
     description: text,
     errorLine: text.optional().describe("The line from a service's log that explains why it crashed."),
+    failure: text.optional().describe("Why a service's process exited, such as `killed by SIGKILL`."),
     next: z
       .object({ advice: text, command: text.optional() })
       .describe(

@@ -19,7 +19,7 @@ import {
 import { getApplicationPrefix, listAnnouncedPools } from '../../../cluster/tags/index.ts'
 import type { SharedAlert } from '../responses.ts'
 import { type Case, listCasePools } from './cases.ts'
-import type { Facts } from './facts.ts'
+import type { Facts, ServiceFacts } from './facts.ts'
 import { HOST_CONDITION_REASON, withHostConditions } from './host-conditions.ts'
 import { ALERT_TYPES, type Condition } from './rules/table.ts'
 
@@ -60,6 +60,7 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
   // for example when the server hangs and then its host fails.
   const kind = about !== undefined && isFault({ severity }) ? 'fault' : condition.code
   const host = about?.member?.name ?? about?.service?.node ?? findHost(condition, subject, facts)
+  const exited = code === 'crashed' || code === 'exited' ? about?.service : undefined
   const alert: ActiveAlert = {
     id: [
       kind,
@@ -76,12 +77,18 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     },
     summary: evaluateForFields(type.summary, fields),
     ...renderAlertTexts(type, fields),
-    errorLine: code === 'crashed' || code === 'exited' ? about?.service?.errorLine : undefined,
+    errorLine: exited?.errorLine,
+    failure: exited && describeExit(exited),
     forMs,
     topic,
     host,
   }
   return withHostConditions(alert, host, facts)
+}
+
+/** After a restart, `reason` is about the new instance, so it may not explain the exit. */
+function describeExit({ state, failure, reason }: ServiceFacts): string | undefined {
+  return failure ?? (state === 'ready' || state === 'starting' ? undefined : reason)
 }
 
 /** Returns the name of the member that a condition is about. Defaults to the local node. */
@@ -126,14 +133,14 @@ export function isSharedWithOtherHosts(alert: Pick<Alert, 'severity' | 'code' | 
 
 /**
  * Converts an alert to the form that is sent to another agent.
- * @param isRestricted true if that agent isn't allowed to read logs. The description and error line are
- *   then withheld, because they can quote a log.
+ * @param isRestricted true if that agent isn't allowed to read logs. The description, error line and
+ *   failure are then withheld, because they can quote a log.
  */
 export function toSharedAlert(alert: ActiveAlert, nowMs: number, isRestricted = false): SharedAlert {
-  const { sinceMs, next, errorLine, ...rest } = toPublicAlert(alert)
+  const { sinceMs, next, errorLine, failure, ...rest } = toPublicAlert(alert)
   return {
     ...rest,
-    ...(isRestricted ? { description: alert.summary } : { errorLine }),
+    ...(isRestricted ? { description: alert.summary } : { errorLine, failure }),
     next: nextStepText(next),
     forMs: alert.forMs,
     agoMs: sinceMs === undefined ? undefined : Math.max(0, Math.round(nowMs - sinceMs)),

@@ -1,7 +1,9 @@
 import { expect, test } from 'vitest'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import type { Alert } from '../../../cluster/api/index.ts'
-import { alertWith } from '../../../../test/support/sample-facts.ts'
+import { alertWith, service, withFacts } from '../../../../test/support/sample-facts.ts'
+import { toSharedAlert } from '../alerts/alert.ts'
+import { findAlerts } from '../alerts/alerts.ts'
 import { RecentChanges } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
@@ -154,4 +156,17 @@ test.for<[string, object[], string[]]>([
   ],
 ])('%s (D5)', ([, entries, rows]) => {
   expect(rowsOf(...entries.map((entry, second): [number, object] => [second, entry]))).toEqual(rows)
+})
+
+test.for([
+  { state: 'backoff', reason: 'killed by SIGKILL' },
+  { state: 'exited', reason: 'killed by SIGKILL' },
+  { state: 'ready', reason: 'its probe passed', failure: 'killed by SIGKILL' },
+] as const)('a crash is listed with its cause if the service is in the state $state (D9)', crash => {
+  const crashed = service({ ...crash, failureCode: 'killed', restarts: 1, stateAgeMs: 1_000 })
+  const [found = alertWith('none')] = findAlerts(withFacts({ ...crashed, searchTerm: undefined }))
+  const rows = rowsOf([0, alert('firing', found)], [8, alert('resolved', found)])
+  expect(rows[0]).toMatch(/^app .* on web-2: killed by SIGKILL$/)
+  // The cause can quote a log, so a member that may not read logs doesn't get it.
+  expect(JSON.stringify(toSharedAlert(found, 0, true))).not.toContain('SIGKILL')
 })

@@ -195,7 +195,14 @@ function toAlertChange(
   { event, alert, at }: RecordOf<'alert'>,
   isListed: boolean,
 ): Omit<Change, 'atMs'> | undefined {
-  const { id, summary, severity, isInhibited, sinceMs = at } = (alert ?? {}) as Partial<Alert>
+  const {
+    id,
+    summary,
+    failure = '',
+    severity,
+    isInhibited,
+    sinceMs = at,
+  } = (alert ?? {}) as Partial<Alert>
   if (summary === undefined) return undefined
   if (event === 'resolved' && (isListed || !isInhibited)) {
     const why = `after ${formatAge(at - sinceMs)}`
@@ -205,7 +212,9 @@ function toAlertChange(
   // Include the severity in the key, so that a later warning with the same ID doesn't replace the row
   // of an outage.
   const change = { key: `${severity} ${id}`, openAlertId: id, what: summary, who: '', isFault: true }
-  return severity === 'critical' ? { ...change, why: severity, isOutage: true } : { ...change, why: '' }
+  return severity === 'critical'
+    ? { ...change, why: severity, isOutage: true }
+    : { ...change, why: failure }
 }
 
 /**
