@@ -6,8 +6,10 @@ import { expect, test } from 'vitest'
 import {
   CLUSTER,
   codesOf,
+  DOWN,
   member,
   type Otherwise,
+  SERVER,
   service,
   withFacts,
 } from '../../../../test/support/sample-facts.ts'
@@ -100,6 +102,30 @@ test.for<[string, Partial<ConditionFacts>, Otherwise, string[]]>([
     { name: 'lb-1', condition: 'overloaded' },
     FAILED(90_000),
     ['overloaded warning', 'host-failed warning'],
+  ],
+  [
+    'an overloaded load balancer at once reports a failed host whose server is down (D2)',
+    { name: 'lb-1', condition: 'overloaded' },
+    { ...FAILED(1_000), servers: [DOWN] },
+    ['overloaded warning', 'host-failed warning'],
+  ],
+  [
+    'a host that was overloaded before it failed is reported at once if its server is gone (D2)',
+    { condition: 'overloaded', status: 'failed', goneMs: 1_000 },
+    FAILED(1_000),
+    ['overloaded warning', 'host-failed warning'],
+  ],
+  [
+    'overload explains a failed agent whose server still passes its health check',
+    { name: 'lb-1', condition: 'overloaded' },
+    { ...FAILED(1_000), servers: [SERVER] },
+    ['overloaded warning', 'agent-silent info'],
+  ],
+  [
+    'overload explains a recent failure that no health check can confirm',
+    { name: 'lb-1', condition: 'overloaded' },
+    { ...member({ status: 'failed', statusAgeMs: 1_000, tags: {}, endpoints: [] }), servers: [] },
+    ['overloaded warning', 'host-failed info'],
   ],
 ])('%s', ([, host, changes, codes]) => {
   expect(codesOf(findAlerts(factsWith(host, changes)))).toEqual(codes)

@@ -105,6 +105,7 @@ function conditionExplainsAlert(
   const isInvolved = [cause.name, facts.node].includes(host) || cause.name === facts.node
   if (UNRESPONSIVE_AGENT_CODES.includes(code)) return isInvolved
   if (!HOST_LOSS_CODES.includes(code) || !isInvolved) return false
+  if (!isRestart && code === 'host-failed' && isConfirmedByBalancer(host, facts)) return false
   // A restart or an overload only explains recent failures. Otherwise, it could hide the alert about
   // another host that has failed permanently.
   const failed = facts.members.filter(
@@ -112,4 +113,14 @@ function conditionExplainsAlert(
   )
   const areRecent = failed.every(({ statusAgeMs = 0 }) => statusAgeMs < OVERLOAD_GRACE_MS)
   return areRecent && (isRestart || failed.length > 0)
+}
+
+/**
+ * Returns true if more than the agent's silence shows that a host has failed. Overload explains missed
+ * gossip, but a load balancer keeps a silent member's servers in rotation while they respond, and then
+ * raises `agent-silent`. So `host-failed` for a member with servers means that a server is gone too.
+ */
+function isConfirmedByBalancer(host: string, { balancer, members }: Facts): boolean {
+  const hasServers = members.some(({ name, endpoints }) => name === host && endpoints.length > 0)
+  return balancer !== undefined && hasServers
 }
