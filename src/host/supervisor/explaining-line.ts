@@ -87,11 +87,12 @@ export function findExplainingLine(
 export function extractErrorExcerpt(line: string, lengthMax: number): string {
   const record = parseJsonLogLine(line)
   const text = (record?.error || record?.message || line).trim()
-  // A structured log line can begin with many other fields, so cut off its beginning if that is needed
-  // to include the cause.
-  const causeEnd = (CAUSE.exec(text)?.index ?? 0) + lengthMax / 4
-  const start = Math.max(0, Math.min(causeEnd, text.length) - lengthMax)
-  return start === 0 ? text.slice(0, lengthMax) : `…${text.slice(start + 1, start + lengthMax)}`
+  const causeStart = CAUSE.exec(text)?.index ?? 0
+  const causeEnd = Math.min(causeStart + lengthMax / 4, text.length)
+  if (causeEnd <= lengthMax) return text.slice(0, lengthMax)
+  // The cause can come after many other fields or a long SQL statement. Leave out the middle, because
+  // the beginning names the error. The result is shorter than `lengthMax`, so that it fits in a quote.
+  return `${text.slice(0, lengthMax / 4)}…${text.slice(causeEnd - lengthMax / 2, causeEnd)}`
 }
 
 /**

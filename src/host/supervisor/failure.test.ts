@@ -3,7 +3,7 @@ import { describeFailure } from './failure.ts'
 import { LastOutput } from './last-output.ts'
 import { ServiceCore } from './service-core.ts'
 import { makeServiceSpec } from './spec.ts'
-import { seededRandom } from '../../base/tools/index.ts'
+import { quoteLine, seededRandom } from '../../base/tools/index.ts'
 
 const EXITED = { code: 'exited', status: 1 } as const
 
@@ -132,4 +132,10 @@ test("only the last 64 KiB of a service's output is kept in memory", () => {
   const output = new LastOutput()
   for (let number = 0; number < 5_000; number++) output.add(`${number}`.padStart(99))
   expect([output.lines.length, output.lines.at(-1)?.trim()]).toEqual([655, '4999'])
+})
+
+test('the quote of a long line shows both the name of the error and its cause (D8)', () => {
+  const line = `SqliteError: ${'SELECT col, '.repeat(160)}- no such table: orders`
+  const { reason } = describeFailure(EXITED, [line])
+  expect(quoteLine(reason.line)).toMatch(/^"SqliteError: .*….*no such table: orders"$/)
 })

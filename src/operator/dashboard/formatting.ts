@@ -10,14 +10,14 @@ export const RANGE_NAMES: Readonly<Record<Range, string>> = {
   '7d': '7 days',
 }
 export const DAY_MS = 86_400_000
-const CHARACTERS_MAX = 1_000
+export const CHARACTERS_MAX = 1_000
 
 /**
  * Makes untrusted text safe to display. Truncates it, removes terminal color codes, and replaces
  * characters that could hide or reverse other text.
  */
-export function toDisplayText(text: string): string {
-  return shorten(text, CHARACTERS_MAX)
+export function toDisplayText(text: string, lengthMax = CHARACTERS_MAX): string {
+  return shorten(text, lengthMax)
     .replace(/\p{Cc}\[[\d;]*m/gu, '')
     .replace(/[\t\r\n]/g, ' ')
     .replace(/[\p{Cc}\p{Bidi_Control}]/gu, '\ufffd')

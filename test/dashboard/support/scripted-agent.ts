@@ -66,6 +66,8 @@ export class ScriptedAgent implements AsyncDisposable {
   isFrozen = false
   /** Sentences that say which requests are missing from the metrics. */
   notes: readonly string[] = []
+  /** Replaces the usual lines of a service's log. */
+  logLines: readonly string[] | undefined
   /** The progress of a restart. */
   rollout: Pick<RolloutReport, 'state' | 'sentence'> = {
     state: 'running',
@@ -171,7 +173,8 @@ export class ScriptedAgent implements AsyncDisposable {
       case '/v1/logs': {
         const last =
           this.#report === REPORTS.bad ? BAD_TEXT : 'Error: connect ECONNREFUSED 10.0.0.31:5432'
-        const lines = ['listening on 3000', last].map(line => ({
+        const all = this.logLines ?? ['listening on 3000', last]
+        const lines = all.slice(-Number(query.get('last'))).map(line => ({
           line,
           at: new Date(NOW_MS - 5_000).toISOString(),
         }))

@@ -32,6 +32,10 @@ export const Alert = z
     description: text,
     errorLine: text.optional().describe("The line from a service's log that explains why it crashed."),
     failure: text.optional().describe("Why a service's process exited, such as `killed by SIGKILL`."),
+    worker: z
+      .object({ service: text, node: text })
+      .optional()
+      .describe("Set if the alert is about a service in an agent's configuration that has no pool."),
     next: z
       .object({ advice: text, command: text.optional() })
       .describe(

@@ -7,10 +7,11 @@ import { toDisplayText, moveAttributionsToEnd } from '../formatting.ts'
 
 /**
  * The JSON keys whose strings skip `moveAttributionsToEnd`, which would append a suffix such as
- * `(says web-1)`. The first three belong to an alert, which shows that suffix once for the whole alert.
- * `line` is a log line, which never quotes an agent.
+ * `(says web-1)`. They belong to an alert, which shows that suffix once for the whole alert.
  */
-const KEPT_AS_SENT = ['summary', 'description', 'advice', 'line']
+const KEPT_AS_SENT = ['summary', 'description', 'advice']
+/** The agent splits longer log lines. */
+const LOG_LINE_CHARACTERS_MAX = 16_384
 const LOGIN_STORAGE_KEY = 'muster-login'
 
 /** A request to the agent failed. `status` is the HTTP status, or 0 if the agent didn't respond. */
@@ -90,6 +91,7 @@ export async function callApi<E extends EndpointFor<'viewer' | 'link'>>(
 export function parseAgentJson<T>(json: string): T {
   return JSON.parse(json, (key, value) => {
     if (typeof value !== 'string') return value
+    if (key === 'line') return toDisplayText(value, LOG_LINE_CHARACTERS_MAX) // It never quotes an agent.
     return toDisplayText(KEPT_AS_SENT.includes(key) ? value : moveAttributionsToEnd(value))
   }) as T
 }

@@ -79,8 +79,8 @@ interface RestartProps {
 
 /** Shows the Restart button, which stays locked until the restart has ended, and the restart's progress. */
 export function RestartAction({ id, node, service }: RestartProps) {
-  const { state, text = '', ...requested } = restarts.value.get(id) ?? {}
-  const name = service ?? requested.service
+  const { state, text = '', service: restarted } = restarts.value.get(id) ?? {}
+  const name = service ?? restarted
   if (name === undefined) return null
   return (
     <div class="action">

@@ -9,6 +9,7 @@ import { forgetEndedRestarts } from '../drivers/restarts.ts'
 import { hasManyPools, serverDisplayName } from '../pools.ts'
 import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { liveSummary } from '../summary.ts'
+import { findCardId, troubledWorkers } from '../workers.ts'
 import { formatAmount, formatPercent, withFinalPeriod, formatDurationParts } from '../formatting.ts'
 import { Action, RestartAction } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
@@ -18,7 +19,8 @@ type Service = HostReport['services'][number]
 
 interface ServerInPool {
   readonly server: ReportServer
-  readonly pool: string
+  /** Undefined for a worker, see `troubledWorkers`. */
+  readonly pool: string | undefined
 }
 
 const HOST_POLL_MS = 3_000
@@ -38,6 +40,8 @@ let opener: Element | undefined
 export const openServer = computed((): ServerInPool | undefined => {
   const id = opened.value
   if (id === undefined) return undefined
+  const worker = troubledWorkers.value.find(each => each.id === id)
+  if (worker !== undefined) return { server: worker, pool: undefined }
   const all = report.value?.pools.flatMap(({ name, servers }) =>
     servers.map(server => ({ server, pool: name })),
   )
@@ -52,7 +56,7 @@ const alertServerId = computed(() => {
   // Only open a card automatically on the front page, where it appears next to the traffic map.
   if (hasManyPools.value || (application ?? pool ?? view) !== undefined) return undefined
   const { status, alert } = liveSummary.value
-  return status === 'ok' ? undefined : alert?.labels.server
+  return status === 'ok' ? undefined : alert && findCardId(alert)
 })
 // On wide screens, automatically open the card of the server that the main alert is about. Never
 // replace a card that is already open, because the user may be about to click in it.
@@ -93,7 +97,7 @@ export function Card({ server, pool }: ServerInPool) {
     <section class="card" ref={card} tabIndex={-1} aria-label={`Server ${serverDisplayName(server)}`}>
       <header>
         <h2>{serverDisplayName(server)}</h2>
-        <small>{server.address}</small>
+        <small>{pool === undefined ? server.member : server.address}</small>
         <button type="button" title="Shortcut: Esc" onClick={closeCard}>
           Close
         </button>
@@ -110,9 +114,7 @@ export function Card({ server, pool }: ServerInPool) {
         <LiveServerDetails server={server} pool={pool} />
       ) : (
         <>
-          <dl>
-            <ServerDetails server={server} />
-          </dl>
+          <dl>{pool !== undefined && <ServerDetails server={server} />}</dl>
           <p class="hint">The log and the buttons are only shown in the live view.</p>
         </>
       )}
@@ -143,9 +145,9 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
     <>
       {/* Restart has no confirmation, so it comes first, where closing Drain's form can't move it. */}
       {node && <RestartAction id={withoutPort(server.id)} node={node} service={supervised?.name} />}
-      {canDrain && <DrainButton server={server} pool={pool} />}
+      {canDrain && pool !== undefined && <DrainButton server={server} pool={pool} />}
       <dl>
-        <ServerDetails server={server} />
+        {pool !== undefined && <ServerDetails server={server} />}
         {host && <Resources host={host} service={server.container ? undefined : service} />}
       </dl>
       {node && supervised && (
@@ -172,7 +174,7 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
   )
 }
 
-function DrainButton({ server: { name, state, isCutOff }, pool }: ServerInPool) {
+function DrainButton({ server: { name, state, isCutOff }, pool }: ServerInPool & { pool: string }) {
   const pathInPool = toRawRequest('POST /v1/drain', { server: name, pool }).path
   const undoInPool = report.value?.jobs.find(({ stop }) => stop?.path === pathInPool)?.stop
   // Undo only this pool's drain, and keep the drains in other pools.
@@ -291,6 +293,7 @@ function findServerService(
   { services }: HostReport,
   { server, pool }: ServerInPool,
 ): Service | undefined {
+  if (pool === undefined) return services.find(({ name }) => name === server.name)
   const inPool = services.filter(service => service.pool === pool)
   const exact = inPool.find(({ port }) => server.id.endsWith(`:${port}`))
   return exact ?? (inPool.length === 1 ? inPool[0] : undefined)

@@ -27,7 +27,7 @@ import { Changes, Jobs, LabelProblems, Routes } from './lists.tsx'
 import { Balancers, TrafficMap } from './map.tsx'
 import { EntryList, OtherSearchMatches } from './entry-list.tsx'
 import { Deploys, Resources, Services, Volumes } from './application.tsx'
-import { Workers } from './pool.tsx'
+import { TroubledWorkers, Workers } from './pool.tsx'
 import { Timeline } from './timeline.tsx'
 import { Summary } from './summary.tsx'
 
@@ -98,6 +98,7 @@ function renderFrontPageColumns(report: HealthReport) {
       ) : (
         <TrafficMap report={report} />
       )}
+      <TroubledWorkers />
       <Workers report={report} />
     </>,
     <>

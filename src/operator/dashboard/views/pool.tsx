@@ -20,6 +20,7 @@ import {
 import { matchesSearch, past, report, traffic } from '../state.ts'
 import { badClass } from '../summary.ts'
 import { formatAmount, formatDurationParts } from '../formatting.ts'
+import { troubledWorkers } from '../workers.ts'
 import { openCard, openId } from './card.tsx'
 import { Mark, chooseServerShape } from './mark.tsx'
 
@@ -96,6 +97,19 @@ export function Workers({
         <Replicas report={worker} title={worker.name} />
       </div>
     ))
+}
+
+export function TroubledWorkers() {
+  const found = troubledWorkers.value.filter(({ name, member }) => matchesSearch(name, member))
+  if (found.length === 0) return null
+  return (
+    <div class="pool worker">
+      <h2>Workers with alerts</h2>
+      {found.map(worker => (
+        <Row key={worker.id} server={worker} />
+      ))}
+    </div>
+  )
 }
 
 /**

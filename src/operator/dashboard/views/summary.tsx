@@ -5,6 +5,7 @@ import { openEntry } from '../entries.ts'
 import { runState, summary } from '../summary.ts'
 import { contact, isLive, nowMs, past, report } from '../state.ts'
 import { formatClockTime, withFinalPeriod } from '../formatting.ts'
+import { findCardId } from '../workers.ts'
 import { openCard } from './card.tsx'
 import { useTruncatedList } from './lists.tsx'
 import { Mark } from './mark.tsx'
@@ -88,7 +89,7 @@ function OtherAlerts({ named }: { named: Alert | undefined }) {
 }
 
 function OtherAlert({ alert }: { alert: PlainAlert }) {
-  const { server } = alert.labels
+  const server = findCardId(alert)
   const words = (
     <b title={alert.description}>
       <Text text={alertHeadline(alert)} />

@@ -79,11 +79,19 @@ export function makeAlert(condition: Condition, facts: Facts): ActiveAlert {
     ...renderAlertTexts(type, fields),
     errorLine: exited?.errorLine,
     failure: exited && describeExit(exited),
+    worker: topic === 'service' ? toWorker(about?.service, facts) : undefined,
     forMs,
     topic,
     host,
   }
   return withHostConditions(alert, host, facts)
+}
+
+function toWorker(service: ServiceFacts | undefined, { cluster }: Facts): Alert['worker'] {
+  if (service === undefined || service.pool !== undefined) return undefined
+  const { name, node } = service
+  const isConfigured = name !== 'haproxy' && !cluster.applications.includes(getApplicationPrefix(name))
+  return isConfigured ? { service: name, node } : undefined
 }
 
 /** After a restart, `reason` is about the new instance, so it may not explain the exit. */
