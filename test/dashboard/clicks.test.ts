@@ -13,6 +13,13 @@ afterAll(() => browser.close())
 
 const button = (page: Page, name: string) => page.getByRole('button', { name, exact: true })
 
+/** Returns how many pixels a button is below the card's heading. */
+async function measureOffset(page: Page, name: string): Promise<number> {
+  const box = await button(page, name).boundingBox()
+  const heading = await page.locator('.card h2').boundingBox()
+  return Math.round(Number(box?.y) - Number(heading?.y))
+}
+
 /** Returns a report in which the pool `web` has one replica on web-1 for each port. */
 function withReplicasOn(...ports: number[]): HealthReport {
   const servers = ports.map(port => ({
@@ -54,6 +61,7 @@ test('the second click of a double click does nothing, whatever is under the poi
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, agent.link())
+  await button(page, 'Restart').waitFor()
   await button(page, 'Drain…').dblclick()
   expect(await page.locator('.card form input:focus').count()).toBe(1)
 
@@ -68,13 +76,22 @@ test('Restart does not move when the form for a drain opens or closes (D7)', {
 }, async () => {
   await using agent = await ScriptedAgent.start(REPORTS.crashing)
   await using page = await openPage(browser, agent.link())
-  const measureOffset = async () => {
-    const restart = await button(page, 'Restart').boundingBox()
-    const heading = await page.locator('.card h2').boundingBox()
-    return Math.round(Number(restart?.y) - Number(heading?.y))
-  }
-  const before = await measureOffset()
+  const before = await measureOffset(page, 'Restart')
   await button(page, 'Drain…').click()
   await button(page, 'Drain').waitFor()
-  expect(await measureOffset()).toBe(before)
+  expect(await measureOffset(page, 'Restart')).toBe(before)
+})
+
+test("Restart does not take Drain's place when the host's details arrive (D7)", {
+  tags: 'slow',
+}, async () => {
+  await using agent = await ScriptedAgent.start(REPORTS.well)
+  await using page = await openPage(browser, agent.link())
+  const arrival = Promise.withResolvers<void>()
+  await page.route(/\/v1\/host\?/, route => arrival.promise.then(() => route.continue()))
+  await page.locator('.server').first().click()
+  const before = await measureOffset(page, 'Drain…')
+  arrival.resolve()
+  await button(page, 'Restart').waitFor()
+  expect(await measureOffset(page, 'Drain…')).toBeCloseTo(before, -1)
 })

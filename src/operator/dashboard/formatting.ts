@@ -11,6 +11,9 @@ export const RANGE_NAMES: Readonly<Record<Range, string>> = {
 }
 export const DAY_MS = 86_400_000
 export const CHARACTERS_MAX = 1_000
+/** Matches the ordinary words that the agent's messages begin with. */
+const FIRST_WORDS =
+  /^(?:an?|the|this|there|its?|no|none|nothing|all|most|other|some(?:one|thing)?|two|in|with(?:in)?|your|cannot|service|pool|port|container|requests|replicas|snapshots|load|gossip) /
 
 /**
  * Makes untrusted text safe to display. Truncates it, removes terminal color codes, and replaces
@@ -73,4 +76,13 @@ export function formatPercent(share: number): string {
 /** Appends a period, unless the text is empty or already ends like a sentence. */
 export function withFinalPeriod(text: string): string {
   return /[.!?…]$|^$/.test(text) ? text : `${text}.`
+}
+
+/**
+ * Turns a message into a sentence. Only a known first word is capitalized, because many messages begin
+ * with the name of a host or service, whose spelling must not change.
+ */
+export function toFullSentence(message: string): string {
+  const isWord = FIRST_WORDS.test(message)
+  return withFinalPeriod(isWord ? message.charAt(0).toUpperCase() + message.slice(1) : message)
 }

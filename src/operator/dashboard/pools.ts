@@ -110,7 +110,17 @@ export function findPoolTitle(pool: string): string {
   return report.value?.pools.find(({ name }) => name === pool)?.title ?? pool
 }
 
-export function serverDisplayName({ container, name }: ReportServer): string {
+/**
+ * Returns a server's name without the port, which the agent only appends while the host has several
+ * servers in the pool.
+ */
+export function serverDisplayName({ container, name, member }: ReportServer): string {
+  if (container !== undefined) return container.name
+  return member !== undefined && name.startsWith(`${member}:`) ? member : name
+}
+
+/** Returns a name that tells the server apart from the others on its host. */
+export function serverFullName({ container, name }: ReportServer): string {
   return container?.name ?? name
 }
 

@@ -73,7 +73,7 @@ async function applyUrlFragment(): Promise<void> {
 
 function writeUrlFragment(): void {
   const link = untracked(() => linkTo(place.value))
-  history.replaceState(null, '', link === '#' ? location.pathname : link)
+  history.replaceState(history.state, '', link === '#' ? location.pathname : link)
 }
 
 async function loadPastReport(atMs: number): Promise<void> {

@@ -5,8 +5,8 @@ import { shell, shellQuote } from '../../../base/tools/format.ts'
 import { type AgentError, request } from '../drivers/agent.ts'
 import { restarts, startRestart } from '../drivers/restarts.ts'
 import { isLive, mayAct } from '../state.ts'
-import { withFinalPeriod } from '../formatting.ts'
-import { Command } from './text.tsx'
+import { toFullSentence } from '../formatting.ts'
+import { Command, Text } from './text.tsx'
 
 interface Props extends ReportAction {
   /**
@@ -33,7 +33,7 @@ export function Action({ label, command = '', method, path, takesReason = false 
     button.current?.focus()
     state.value = await request(path + query, { method }).then(
       () => ({ path }),
-      ({ message, status }: AgentError) => ({ path, text: withFinalPeriod(message), status }),
+      ({ message, status }: AgentError) => ({ path, text: message, status }),
     )
     if (running.value === path) running.value = ''
   }
@@ -54,7 +54,7 @@ export function Action({ label, command = '', method, path, takesReason = false 
       )}
       {command !== '' && <Command text={command} />}
       <p role="status" class={status === undefined ? '' : 'look'}>
-        {text}
+        <Text text={toFullSentence(text ?? '')} />
       </p>
       {isOpen && (
         <Form
@@ -81,7 +81,8 @@ interface RestartProps {
 export function RestartAction({ id, node, service }: RestartProps) {
   const { state, text = '', service: restarted } = restarts.value.get(id) ?? {}
   const name = service ?? restarted
-  if (name === undefined) return null
+  // Keep the row free, so that the button doesn't appear where the user is aiming at the next one.
+  if (name === undefined) return <div class="action reserved" />
   return (
     <div class="action">
       {mayAct.value ? (
@@ -97,7 +98,7 @@ export function RestartAction({ id, node, service }: RestartProps) {
       )}
       <Command text={shell`muster restart ${name} --on ${node}`} />
       <p role="status" class={state === 'failed' ? 'look' : ''}>
-        {withFinalPeriod(text)}
+        <Text text={toFullSentence(text)} />
       </p>
     </div>
   )

@@ -21,10 +21,11 @@ import {
 import { toFullName } from '../../../cluster/tags/tags.ts'
 import { openPool } from '../pools.ts'
 import { details, past, shownMs } from '../state.ts'
-import { formatPercent, withFinalPeriod } from '../formatting.ts'
+import { formatPercent, toFullSentence, withFinalPeriod } from '../formatting.ts'
 import { useTruncatedList } from './lists.tsx'
 import { Log } from './log.tsx'
 import { Mark, type SHAPES } from './mark.tsx'
+import { Text } from './text.tsx'
 
 type Shape = keyof typeof SHAPES
 
@@ -149,7 +150,10 @@ function Replica({ host, state, note }: ReportReplica) {
         shape={state === 'ready' ? 'ready' : /^(drain|start|stopping)/.test(state) ? 'draining' : 'out'}
       />
       <p>
-        {host} <small>{remark}</small>
+        {host}{' '}
+        <small>
+          <Text text={remark} />
+        </small>
       </p>
     </li>
   )
@@ -220,7 +224,11 @@ export function Deploys() {
             <p>{formatDeployTitle(deploy)}</p>
             <b>{deploy.number === active?.number ? 'active' : formatDeployOutcome(deploy)}</b>
             <small>{formatDeployOrigin(deploy, shownMs.value)}</small>
-            {deploy.reason && <small class="reason">{withFinalPeriod(deploy.reason)}</small>}
+            {deploy.reason && (
+              <small class="reason">
+                <Text text={toFullSentence(deploy.reason)} />
+              </small>
+            )}
             {!!deploy.buildLines?.length && (
               <BuildLines lines={deploy.buildLines} isOpen={deploy === deploys[0]} />
             )}

@@ -6,11 +6,17 @@ import { toRawRequest } from '../../../cluster/api/raw-request.ts'
 import { formatBytes, shell } from '../../../base/tools/format.ts'
 import { usePolledResponse } from '../drivers/polling.ts'
 import { forgetEndedRestarts } from '../drivers/restarts.ts'
-import { hasManyPools, serverDisplayName } from '../pools.ts'
+import { hasManyPools, serverDisplayName, serverFullName } from '../pools.ts'
 import { isLive, login, opened, place, readyIds, report, traffic } from '../state.ts'
 import { liveSummary } from '../summary.ts'
 import { findCardId, troubledWorkers } from '../workers.ts'
-import { formatAmount, formatPercent, withFinalPeriod, formatDurationParts } from '../formatting.ts'
+import {
+  formatAmount,
+  formatPercent,
+  toFullSentence,
+  withFinalPeriod,
+  formatDurationParts,
+} from '../formatting.ts'
 import { Action, RestartAction } from './action.tsx'
 import { Evidence, Log } from './log.tsx'
 import { Text } from './text.tsx'
@@ -24,6 +30,8 @@ interface ServerInPool {
 }
 
 const HOST_POLL_MS = 3_000
+/** The state of the history entry that a card adds. */
+const CARD_ENTRY = 'card'
 /**
  * Matches wide screens. On narrower screens, the card covers the whole page. `page.css` uses the same
  * breakpoint.
@@ -67,7 +75,13 @@ effect(() => {
   opened.value = alertServerId.value
 })
 
+// On narrow screens, the card looks like a page, so it has a history entry and Back closes it.
+addEventListener('popstate', () => {
+  if (!isWide.value && history.state !== CARD_ENTRY && opened.value !== undefined) closeCard()
+})
+
 export function openCard(id: string): void {
+  if (!isWide.value && history.state !== CARD_ENTRY) history.pushState(CARD_ENTRY, '')
   opener = document.activeElement ?? document.body
   forgetEndedRestarts()
   if (openId.value === id) document.querySelector<HTMLElement>('.card')?.focus()
@@ -82,6 +96,7 @@ export function closeCard(): void {
   const focusTarget = opener?.isConnected && opener !== document.body ? opener : row
   if (hadFocus && focusTarget instanceof HTMLElement) focusTarget.focus()
   opener = undefined
+  if (history.state === CARD_ENTRY) history.back()
 }
 
 /** Shows the details of one server. */
@@ -103,7 +118,7 @@ export function Card({ server, pool }: ServerInPool) {
         </button>
       </header>
       <p class="lead">
-        <Text text={withFinalPeriod(server.sentence ?? (server.note || defaultDescription))} />
+        <Text text={toFullSentence(server.sentence ?? (server.note || defaultDescription))} />
       </p>
       {server.container?.notes.map(note => (
         <p key={note} class="hint look">
@@ -144,7 +159,9 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
   return (
     <>
       {/* Restart has no confirmation, so it comes first, where closing Drain's form can't move it. */}
-      {node && <RestartAction id={withoutPort(server.id)} node={node} service={supervised?.name} />}
+      {node && (supervised || !server.container) && (
+        <RestartAction id={withoutPort(server.id)} node={node} service={supervised?.name} />
+      )}
       {canDrain && pool !== undefined && <DrainButton server={server} pool={pool} />}
       <dl>
         {pool !== undefined && <ServerDetails server={server} />}
@@ -169,7 +186,7 @@ function LiveServerDetails({ server, pool }: ServerInPool) {
           This key is read-only. Run <code>muster dashboard</code> for a link that allows changes.
         </p>
       )}
-      <Evidence name={serverDisplayName(server)} />
+      <Evidence name={serverFullName(server)} />
     </>
   )
 }

@@ -16,6 +16,7 @@ import { past, sample, search, shownMs } from '../state.ts'
 import { formatDurationParts, moveAttributionsToEnd } from '../formatting.ts'
 import { Mark, chooseServerShape } from './mark.tsx'
 import { Time } from './pool.tsx'
+import { Text } from './text.tsx'
 
 const DOTS_MAX = 10
 const DOMAINS_SHOWN = 2
@@ -112,7 +113,9 @@ function Row({ entry }: { entry: Entry }) {
       {mainAlert && (
         <tr class="remark">
           <td colSpan={7} class={tone}>
-            <p>{moveAttributionsToEnd(alertHeadline(mainAlert))}</p>
+            <p>
+              <Text text={moveAttributionsToEnd(alertHeadline(mainAlert))} />
+            </p>
           </td>
         </tr>
       )}

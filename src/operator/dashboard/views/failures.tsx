@@ -1,7 +1,7 @@
 /** The tables of failed requests, with their status, path and server, and of slow requests. */
 import type { FailedRequests, FailureList } from '../../../cluster/api/index.ts'
 import { formatCount } from '../../../base/tools/format.ts'
-import { failedInRange, serverDisplayName, openPool, findPoolTitle } from '../pools.ts'
+import { failedInRange, serverFullName, openPool, findPoolTitle } from '../pools.ts'
 import { failures, past, report, shownMinuteMs, shownMs } from '../state.ts'
 import { badClass } from '../summary.ts'
 import {
@@ -158,7 +158,7 @@ function groupFailures(list: FailureList): FailureGroup[] {
     const names =
       server === undefined
         ? servers
-        : [...servers, reportServer ? serverDisplayName(reportServer) : server]
+        : [...servers, reportServer ? serverFullName(reportServer) : server]
     kinds.set(key, {
       ...failed,
       count: count + failed.count,

@@ -5,7 +5,7 @@ import { formatDuration } from '../../../base/tools/format.ts'
 import { computePoolMetrics, openPool, findPoolTitle } from '../pools.ts'
 import { matchesSearch, past, shownMinuteMs, selectedTimeMs } from '../state.ts'
 import { badClass } from '../summary.ts'
-import { formatAmount, formatClockTime, DAY_MS, withFinalPeriod } from '../formatting.ts'
+import { formatAmount, formatClockTime, DAY_MS, toFullSentence } from '../formatting.ts'
 import { Action } from './action.tsx'
 import { Mark } from './mark.tsx'
 import { Text } from './text.tsx'
@@ -62,7 +62,9 @@ export function Changes({ changes }: { changes: readonly ReportChange[] }) {
               <span class={isFault ? 'look' : ''}>
                 <Text text={what} />
               </span>{' '}
-              <small>{why}</small>
+              <small>
+                <Text text={why} />
+              </small>
             </div>
             <small>{who}</small>
           </li>
@@ -105,7 +107,10 @@ export function LabelProblems({ report: { refusals = [], pools } }: { report: He
           <li key={index} class={isRefused ? 'look' : ''}>
             <Mark shape={isRefused ? 'out' : 'look'} />
             <p>
-              <b>{title}</b> <small>{withFinalPeriod(text)}</small>
+              <b>{title}</b>{' '}
+              <small>
+                <Text text={toFullSentence(text)} />
+              </small>
             </p>
           </li>
         ))}

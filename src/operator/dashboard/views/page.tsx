@@ -4,7 +4,7 @@ import { linkTo } from '../drivers/url-fragment.ts'
 import { switchTheme } from '../drivers/tab.ts'
 import { summary } from '../summary.ts'
 import { type Entry, matchingEntries, openEntry } from '../entries.ts'
-import { listMatchingServers, hasManyPools, serverDisplayName, openPool } from '../pools.ts'
+import { listMatchingServers, hasManyPools, serverFullName, openPool } from '../pools.ts'
 import {
   contact,
   isDark,
@@ -172,7 +172,7 @@ function TopBar() {
   // reachable could be wrong, because gossip takes several seconds to declare a host failed.
   const missing =
     isKnown && hears && hears.alive < hears.all
-      ? `, which can reach ${hears.alive} of ${hears.all} hosts`
+      ? `which can reach ${hears.alive} of ${hears.all} hosts`
       : ''
   return (
     <header class="top">
@@ -190,8 +190,12 @@ function TopBar() {
       </nav>
       {liveReport.value && <Timeline />}
       <small class="seen">
-        {node && `Seen from ${node}${missing}`}
-        {login.value?.role === 'viewer' && ' · read only'}
+        <span>
+          {node && `Seen from ${node}`}
+          {missing && ', '}
+        </span>
+        {missing}
+        {login.value?.role === 'viewer' && `${missing && ' · '}read only`}
       </small>
       <Search />
       <button type="button" class="tool theme" onClick={switchTheme}>
@@ -223,7 +227,7 @@ function Search() {
   const openFirst = (event: KeyboardEvent) => {
     if (event.key !== 'Enter') return
     const found = report.value?.pools.flatMap(listMatchingServers) ?? []
-    const exact = found.find(server => serverDisplayName(server) === search.value.trim())
+    const exact = found.find(server => serverFullName(server) === search.value.trim())
     const entry = matchingEntries.value.find(({ scope, domains }) =>
       matchesSearch(scope.name, ...domains),
     )

@@ -15,6 +15,7 @@ import {
   formatInRotationCount,
   isServerFailing,
   serverDisplayName,
+  serverFullName,
   openPool,
 } from '../pools.ts'
 import { matchesSearch, past, report, traffic } from '../state.ts'
@@ -138,7 +139,13 @@ export function sumServerMetrics(ids: readonly string[]): Omit<TrafficMetrics, '
 
 function Row({ server }: { server: ReportServer }) {
   const { id, note, state, needsLook, isSlow, container, isBackup, weight } = server
-  const facts = [container?.host, isBackup && 'backup', weight !== undefined && `weight ${weight}`]
+  const port = serverFullName(server).slice(serverDisplayName(server).length + 1)
+  const facts = [
+    container?.host,
+    port && `port ${port}`,
+    isBackup && 'backup',
+    weight !== undefined && `weight ${weight}`,
+  ]
   return (
     <button
       type="button"
@@ -173,8 +180,8 @@ function ServerDots({ servers }: { servers: readonly ReportServer[] }) {
             class={server.needsLook ? 'look' : ''}
             data-id={server.id}
             tabIndex={index === 0 ? 0 : -1}
-            title={`${serverDisplayName(server)} ${server.note}`.trim()}
-            aria-label={`${serverDisplayName(server)} ${server.note}`.trim()}
+            title={`${serverFullName(server)} ${server.note}`.trim()}
+            aria-label={`${serverFullName(server)} ${server.note}`.trim()}
             aria-expanded={openId.value === server.id}
             onClick={() => openCard(server.id)}
           >

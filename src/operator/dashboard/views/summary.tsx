@@ -4,7 +4,7 @@ import { shorten } from '../../../base/tools/format.ts'
 import { openEntry } from '../entries.ts'
 import { runState, summary } from '../summary.ts'
 import { contact, isLive, nowMs, past, report } from '../state.ts'
-import { formatClockTime, withFinalPeriod } from '../formatting.ts'
+import { formatClockTime, toFullSentence, withFinalPeriod } from '../formatting.ts'
 import { findCardId } from '../workers.ts'
 import { openCard } from './card.tsx'
 import { useTruncatedList } from './lists.tsx'
@@ -22,7 +22,7 @@ const ALERTS_SHOWN = 3
  * The maximum length of each half of the headline. The first half gives the request count, and the
  * second half the alert.
  */
-const HALF_CHARACTERS_MAX = 200
+const HALF_CHARACTERS_MAX = 250
 const SHAPES = { info: 'change', warning: 'look', critical: 'out' } as const
 
 export function Summary() {
@@ -52,7 +52,7 @@ export function Summary() {
         </h1>
         {detail && (
           <p class="detail">
-            <Text text={withFinalPeriod(detail)} />
+            <Text text={toFullSentence(detail)} />
           </p>
         )}
         {alert && <NextStep alert={alert} />}

@@ -4,6 +4,7 @@ import type { Alert } from '../../../cluster/api/index.ts'
 import { alertWith, service, withFacts } from '../../../../test/support/sample-facts.ts'
 import { toSharedAlert } from '../alerts/alert.ts'
 import { findAlerts } from '../alerts/alerts.ts'
+import { reasonFields } from '../alerts/to-sentence.ts'
 import { RecentChanges } from './changes.ts'
 import { ContainerChanges } from './container-changes.ts'
 
@@ -169,4 +170,18 @@ test.for([
   expect(rows[0]).toMatch(/^app .* on web-2: killed by SIGKILL$/)
   // The cause can quote a log, so a member that may not read logs doesn't get it.
   expect(JSON.stringify(toSharedAlert(found, 0, true))).not.toContain('SIGKILL')
+})
+
+test('a change of the replica count is not explained with a countdown to the next one (D11)', () => {
+  const why = {
+    code: 'scale-earlier-peak',
+    requestsPerSecond: 90,
+    need: 3,
+    agoMs: 9_000,
+    fallsInMs: 11_000,
+  } as const
+  const scaled = { kind: 'scale', what: 'web: 8 → 7 replicas', after: 7, ...reasonFields(why) }
+  expect(rowsOf([0, scaled])).toEqual([
+    'web: 8 → 7 replicas: 90 requests/s would need 3 replicas. An earlier peak needed more',
+  ])
 })

@@ -8,6 +8,7 @@ import {
 import { formatAge } from '../../../base/tools/index.ts'
 import type { EventLogRecord } from '../../../base/event-log/index.ts'
 import { getApplicationPrefix } from '../../../cluster/tags/tags.ts'
+import { toSentence, type TrafficNeed } from '../../../replicas/autoscaler/sentences.ts'
 import { NOTIFY } from './notifier.ts'
 
 export const CHANGE_KINDS = ['alert', 'command', 'agent', 'member', 'scale', 'address'] as const
@@ -135,7 +136,7 @@ export class RecentChanges {
     if (record.kind === 'command') return toCommandChange(record)
     const { what, why } = formatRecordColumns(record as unknown as HistoryRecord)
     if (record.kind === 'scale' && record.after !== undefined)
-      return { what, why, who: '', isFault: false }
+      return { what, why: explainScaling(record, why), who: '', isFault: false }
     // List only moves of a virtual IP. If two load balancers or none are active, an alert already
     // reports that.
     if (record.kind === 'address' && record.why.code === 'vip-moved')
@@ -152,6 +153,13 @@ export class RecentChanges {
     const isListed = this.#list.some(({ openAlertId }) => openAlertId === (record.alert?.id ?? ''))
     return toAlertChange(record, isListed)
   }
+}
+
+/** Leaves out the countdown to the next step down, which would seem to be about this change. */
+function explainScaling({ why }: RecordOf<'scale'>, sentence: string): string {
+  if (why.code !== 'scale-earlier-peak') return sentence
+  const { requestsPerSecond, need } = why as typeof why & TrafficNeed
+  return `${toSentence({ code: 'scale-traffic', requestsPerSecond, need })}. An earlier peak needed more`
 }
 
 function toCommandChange(record: RecordOf<'command'>): Omit<Change, 'atMs'> | undefined {
