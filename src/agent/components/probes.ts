@@ -1,4 +1,3 @@
-import { statfsSync } from 'node:fs'
 import { join } from 'node:path'
 import { AccessLogReader } from '../../balancer/metrics/index.ts'
 import { probeSite, SiteWatch, WATCHED_SITES } from '../../balancer/probes/index.ts'
@@ -6,6 +5,7 @@ import { listAllInterfaceIps, messageOf, poll, StateFile } from '../../base/tool
 import { listAliveBalancers } from '../../cluster/tags/index.ts'
 import { readPublicIps } from '../../replicas/applications/index.ts'
 import type { BalancerWiring } from '../balancer/balancer-wiring.ts'
+import { readDiskSpace } from '../drivers/usage.ts'
 import type { NodeContext } from './context.ts'
 
 /**
@@ -50,7 +50,7 @@ export async function watchSites(
   await watch.load()
   components.add({
     api: {
-      'POST /internal/probe-log': ({ body: { marks, agoMs } }) => {
+      'POST /internal/probe-log': async ({ body: { marks, agoMs } }) => {
         // Search slightly further back than `agoMs`, because this request itself took time to arrive.
         const sinceMs = clock.wallMs() - agoMs - REQUEST_TIMEOUT_MS
         const { seen, isComplete } = accessLog.findMarkedRequests(marks, sinceMs)
@@ -58,8 +58,8 @@ export async function watchSites(
           ...listAllInterfaceIps().slice(0, 250),
           ...(readPublicIps(config.state_dir)?.ips ?? []),
         ]
-        const { bavail, bsize } = statfsSync(config.state_dir)
-        return { seen, isComplete: isComplete && bavail * bsize >= FREE_BYTES_MIN, ips }
+        const { freeBytes = 0 } = (await readDiskSpace(config.state_dir)) ?? {}
+        return { seen, isComplete: isComplete && freeBytes >= FREE_BYTES_MIN, ips }
       },
     },
     alerts: () => watch.alerts(),

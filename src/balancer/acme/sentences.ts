@@ -129,8 +129,8 @@ export const CERTIFICATE_SENTENCES: Sentences<
     say`the certificate authority refused the order: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-challenge': ({ detail, retryInMs }) =>
     say`the certificate authority could not validate the domain: ${detail}${nextAttemptText(retryInMs)}`,
-  'acme-blocked': ({ name, ip, silent = [], detail, retryInMs }) =>
-    silent.length > 0
+  'acme-blocked': ({ name, ip, silent, detail, retryInMs }) =>
+    silent?.length
       ? say`${name} also resolves to ${silent}, where no load balancer answers on port 80, and the certificate authority does not try every address. Start the load balancer there or open its port 80, or else remove the DNS record. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`
       : say`the certificate authority cannot connect to port 80 of ${ip ?? name}, although this load balancer can. Check the firewall: port 80 must be open to all addresses. The certificate authority reported: ${detail}${nextAttemptText(retryInMs)}`,
   'acme-bad-response': ({ detail, retryInMs }) =>
