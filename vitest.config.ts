@@ -51,6 +51,7 @@ export default defineConfig({
         description: `Without ${name}, \`npm test\` leaves this test out.`,
       })),
     ],
+    setupFiles: ['test/support/seed.ts'],
     isolate: false,
     pool: networkPool,
     sequence: { sequencer: LongestFirst },
