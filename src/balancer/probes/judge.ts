@@ -97,9 +97,10 @@ export async function verifyProbesAgainstLogs(
 }
 
 function applyLogEvidence(
-  { marks, isCached: _, ...probe }: Probe,
+  marked: Probe,
   { isSeen, isPageStale, isComplete }: Record<'isSeen' | 'isPageStale' | 'isComplete', boolean>,
 ): Probe {
+  const { marks, isCached: _, ...probe } = marked
   if (isSeen && isPageStale && probe.outcome === 'good') {
     const result = `${probe.result}, but from a cache, so the application was not asked`
     return { ...probe, outcome: 'unclear', result, isOurs: true }
