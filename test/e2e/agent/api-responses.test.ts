@@ -333,6 +333,7 @@ test('real agents respond to every request with exactly the fields that its sche
     () => ask(lb, 'GET /v1/logs', { service: 'access' }),
     ({ lines }) => lines.some(({ request }) => request),
   )
+  await tier.exec('mkdir', '-p', `${tier.directory}/web-2/s/apps/blog`)
   await ask(web, 'POST /internal/forget', { application: 'blog' })
   const key = Buffer.alloc(32, 9).toString('base64')
   await ask(lb, 'POST /internal/cluster-key', { body: { phase: 'install', key } })
