@@ -26,7 +26,7 @@ type ApplicationFields = Pick<
   'application' | 'applicationFolder' | 'isDatabase' | 'mounts' | 'writableLayer' | 'secrets'
 >
 
-/** What the firewall needs to know from an application's releases. */
+/** The firewall's inputs from an application's releases. */
 export interface Tenancy {
   /** False for a release from before Muster isolated applications. */
   readonly isIsolated: boolean

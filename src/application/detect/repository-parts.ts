@@ -343,7 +343,11 @@ async function askBuildCommand(
     },
     part.language === html && part.isGeneric === true,
   )
-  const declared = part.project.readText('Aptfile').match(/^[a-z0-9][a-z0-9+.-]+$/gm) ?? []
+  const declared = part.project
+    .readText('Aptfile')
+    .split('\n')
+    .map(line => line.replace(/#.*/, '').trim().toLowerCase())
+    .filter(line => /^[a-z0-9][a-z0-9+.-]+$/.test(line))
   for (const name of [...declared, ...splitAnswer(packages)]) draft.packages.add(name)
   return build || undefined
 }

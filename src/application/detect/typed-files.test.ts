@@ -19,3 +19,8 @@ test.for([
 ] as const)('%j is refused instead of being misread (N1, N4)', async ([files, message]) => {
   await expect(offerFor({ ...NODE, ...files })).rejects.toThrow(message)
 })
+
+test('an Aptfile means the same with other spacing and letter case', async () => {
+  const { text } = await offerFor({ ...NODE, Aptfile: '# tools\nFFmpeg \t\n  curl # downloads\n' })
+  expect(text).toContain('packages: [ffmpeg, curl]')
+})
